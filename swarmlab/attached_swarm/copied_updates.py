@@ -22,30 +22,25 @@ migrated data. If it runs for the `monitor` of the service, the update goes on; 
 version.
 """
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, FAILURES
+from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
 from swarmlab.attached_swarm.spec_edits import (
     NOT_DUE,
     Json,
     differs,
     find_label,
-    find_live,
-    find_repair,
     find_repeat_label,
-    has_older_tasks,
-    is_running,
-    read_label,
     to_digest,
     to_owner_spec,
     to_placement_digest,
-    update_state,
     with_repeat_label,
 )
+from swarmlab.attached_swarm.temporary_specs import find_repair
 
 
 class RevertedUpdate(NamedTuple):
@@ -63,44 +58,44 @@ class UpdateRepetition(msgspec.Struct):
     reverted: RevertedUpdate | None = None
     due: RevertedUpdate | None = None
 
-    def follow_due(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
+    def follow_due(self, reading: ServiceReading, now: api.Instant) -> bool:
         """Return whether the spec of `find_due_write` may be written now.
 
         The waiting task of the parked spec has to go first: it could take a node that the update frees.
         """
-        spec, before = service["Spec"], service["PreviousSpec"]
+        spec, before = reading.spec, reading.service["PreviousSpec"]
         good, parked = (spec, before) if find_label(spec) is None else (before, spec)
         self.reverted, self.due = None, self.due or RevertedUpdate(now, to_owner_spec(good), to_owner_spec(parked))
-        is_waiting = any(not task.get("NodeID") for task in find_live(tasks))
+        is_waiting = any(not task.get("NodeID") for task in reading.live)
         return parked is spec or not is_waiting or now > api.after(self.due.at, BEGIN_TIMEOUT)
 
-    def follow(self, service: Json, now: api.Instant) -> tuple[Json | None, bool]:
+    def follow(self, reading: ServiceReading, now: api.Instant) -> tuple[Json | None, bool]:
         """Return the spec of an update that waits for its repetition, and whether one is lost."""
-        repeat, is_overwritten = find_repeat(service), _is_overwritten(service)
+        repeat, is_overwritten = find_repeat(reading), _is_overwritten(reading)
         if repeat is not None and self.reverted is None:
-            self.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
+            self.reverted = RevertedUpdate(now, to_owner_spec(reading.spec), repeat)
         elif self.reverted is not None and is_overwritten:
-            repeat = merge_updates(self.reverted, service["Spec"])
-        is_lost = repeat is None and is_overwritten and bool(self.reverted or find_repair(service))
-        if self.due is not None and not update_state(service).startswith("rollback"):
-            is_lost = is_lost or _is_overtaken(service, self.due)
+            repeat = merge_updates(self.reverted, reading.spec)
+        is_lost = repeat is None and is_overwritten and bool(self.reverted or find_repair(reading))
+        if self.due is not None and not reading.is_rollback:
+            is_lost = is_lost or _is_overtaken(reading, self.due)
         self.reverted, self.due = None if repeat is None else self.reverted, None
         return repeat, is_lost
 
 
-def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
+def to_reverted_spec(reading: ServiceReading) -> Json | None:
     """Return the spec that takes back an update of the tasks which has copied a temporary spec; None without one."""
-    spec, before, parts = to_owner_spec(service["Spec"]), service.get("PreviousSpec"), read_label(service["Spec"])
-    if before is None or parts is None or find_label(service["Spec"]) != find_label(before):
+    spec, before, parts = to_owner_spec(reading.spec), reading.previous_spec, reading.parts
+    if before is None or parts is None or reading.label != find_label(before):
         return None
     good = to_owner_spec(before)
     digests = to_digest(spec["TaskTemplate"]), to_digest(good["TaskTemplate"])
     if parts.digest and parts.digest not in digests:
-        good = _recover_spec(service, tasks)
+        good = _recover_spec(reading)
         if not good:
             return None
     elif (
-        update_state(service).startswith("rollback")
+        reading.is_rollback
         or digests[0] == parts.digest != digests[1]
         # Two changes of the placement: the first one may have been the mistake.
         or (digests[0] == digests[1] and to_placement_digest(good) != parts.placement_digest)
@@ -110,47 +105,47 @@ def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
     return with_repeat_label(good)
 
 
-def find_cancelled(service: Json, tasks: Sequence[Json]) -> Json | None:
+def find_cancelled(reading: ServiceReading) -> Json | None:
     """Return the last good spec if a rollback has brought a copied update back, in place of the version before it."""
-    before = service.get("PreviousSpec")
-    if find_label(service["Spec"]) is None or not update_state(service).startswith("rollback"):
+    before = reading.previous_spec
+    if reading.label is None or not reading.is_rollback:
         return None
     if before is None:  # Docker has rolled back by itself. The same update would fail again, without end.
-        return _recover_spec(service, tasks) or None
-    if _is_parked(service["Spec"], before):  # Without a label, the next write would be the last one of the table.
+        return _recover_spec(reading) or None
+    if _is_parked(reading.spec, before):  # Without a label, the next write would be the last one of the table.
         return with_repeat_label(before, "cancelled")
     return to_owner_spec(before) if find_repeat_label(before) else None
 
 
-def _recover_spec(service: Json, tasks: Sequence[Json]) -> Json:
+def _recover_spec(reading: ServiceReading) -> Json:
     """Return the owner's spec with the version before the move, from a task; empty if it has that, or no task has."""
-    spec, parts = to_owner_spec(service["Spec"]), read_label(service["Spec"])
+    spec, parts = to_owner_spec(reading.spec), reading.parts
     if parts is None or parts.digest == to_digest(spec["TaskTemplate"]):
         return {}
-    template = next((task["Spec"] for task in tasks if to_digest(task["Spec"]) == parts.digest), None)
+    template = next((task["Spec"] for task in reading.tasks if to_digest(task["Spec"]) == parts.digest), None)
     kept = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Runtime")}
     return {**spec, "TaskTemplate": {**template, **kept}} if template else {}
 
 
-def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:
+def find_first_updated(reading: ServiceReading) -> Json | None:
     """Return the task of the copied update that has replaced its predecessor; None if there is none, or one failed."""
-    template = service["Spec"]["TaskTemplate"]
+    template = reading.spec["TaskTemplate"]
     updated = [
         task
-        for task in tasks
+        for task in reading.tasks
         if not differs(template, task["Spec"]) and task["Spec"].get("Placement") == template.get("Placement")
     ]
     if any(task["Status"]["State"] in FAILURES for task in updated):
         return None
-    served = {task.get("Slot") for task in find_live(tasks) if is_running(task) and task not in updated}
+    served = {task.get("Slot") for task in reading.live if is_running(task) and task not in updated}
     return next((task for task in find_live(updated) if task.get("NodeID") and task.get("Slot") not in served), None)
 
 
-def find_repeat(service: Json) -> Json | None:
+def find_repeat(reading: ServiceReading) -> Json | None:
     """Return the owner's spec of an update that was taken back, and has to be repeated; None if there is none."""
-    before = service.get("PreviousSpec")
-    is_reverted = find_repeat_label(service["Spec"]) == NOT_DUE and find_label(service["Spec"]) is None
-    if update_state(service).startswith("rollback"):
+    before = reading.previous_spec
+    is_reverted = find_repeat_label(reading.spec) == NOT_DUE and reading.label is None
+    if reading.is_rollback:
         return None
     return to_owner_spec(before) if is_reverted and before is not None and find_label(before) is not None else None
 
@@ -160,27 +155,27 @@ def _is_parked(spec: Json, good: Json) -> bool:
     return find_repeat_label(spec) == to_digest(good)
 
 
-def find_due_write(service: Json) -> Json | None:
+def find_due_write(reading: ServiceReading) -> Json | None:
     """Return the next spec of a repetition that has begun; None without one, or if the owner has written since."""
-    spec, before = service["Spec"], service.get("PreviousSpec")
-    if before is None or update_state(service).startswith("rollback"):
+    spec, before = reading.spec, reading.previous_spec
+    if before is None or reading.is_rollback:
         return None
     is_first = find_label(before) is None and _is_parked(spec, to_owner_spec(before))
     return to_owner_spec(before) if is_first or _is_parked(before, spec) else None
 
 
-def _is_overtaken(service: Json, due: RevertedUpdate) -> bool:
+def _is_overtaken(reading: ServiceReading, due: RevertedUpdate) -> bool:
     """Return whether a further update has come before the last write of this repetition."""
-    if service.get("PreviousSpec") != due.before:
+    if reading.previous_spec != due.before:
         return False
-    spec, update = service["Spec"], due.after
+    spec, update = reading.spec, due.after
     has_other_settings = any(update.get(key) != spec.get(key) for key in ("Mode", "EndpointSpec", "Labels"))
     return has_other_settings or differs(update["TaskTemplate"], spec["TaskTemplate"])
 
 
-def _is_overwritten(service: Json) -> bool:
+def _is_overwritten(reading: ServiceReading) -> bool:
     """Return whether a further update has copied the spec that took the first one back."""
-    return find_repeat_label(service["Spec"]) == find_repeat_label(service.get("PreviousSpec")) == NOT_DUE
+    return find_repeat_label(reading.spec) == find_repeat_label(reading.previous_spec) == NOT_DUE
 
 
 def merge_updates(first: RevertedUpdate, spec: Json) -> Json | None:
@@ -205,8 +200,8 @@ def _merge(base: Json, first: Json, second: Json) -> Json | None:
     return merged
 
 
-def has_converged(service: Json, tasks: Sequence[Json]) -> bool:
+def has_converged(reading: ServiceReading) -> bool:
     """Return whether each replica has one task, which runs and has the spec of the service."""
-    live = find_live(tasks)
-    is_complete = len(live) == service["Spec"]["Mode"]["Replicated"]["Replicas"] and all(map(is_running, live))
-    return is_complete and not has_older_tasks(service, tasks)
+    live = reading.live
+    is_complete = len(live) == reading.replicas and all(map(is_running, live))
+    return is_complete and not reading.has_older_tasks

@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.attached_swarm.mover_messages import RemainsRead
 from swarmlab.attached_swarm.node_marks import find_mark, to_owner_node
 from swarmlab.attached_swarm.promises import make_promise
+from swarmlab.attached_swarm.reading import ServiceReading
 from swarmlab.attached_swarm.spec_edits import has_remains, to_owner_service
 from swarmlab.docker_json import (
     TaskReader,
@@ -282,7 +283,7 @@ class SwarmMirror:
             (self._remains.add if has_remains(service) else self._remains.discard)(found.id)
             image = self._images.get(_image_of(found.spec.task))
             can_remove = self._can_remove and image is not None and not image.volumes
-            promise = make_promise(service, tasks, now, self._rollback_time, can_remove=can_remove)
+            promise = make_promise(ServiceReading(service, tasks), now, self._rollback_time, can_remove=can_remove)
             if promise.only_on_request:
                 self._recent.add(key)
             # Docker's JSON does not say with which ports a task was created, so they count as those of the service.

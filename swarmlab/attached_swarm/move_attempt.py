@@ -16,25 +16,10 @@ and the tasks, so any instance can follow a write of another one.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from datetime import datetime
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import (
-    PROBE,
-    RETURN,
-    Json,
-    differs,
-    doubled_slots,
-    find_label,
-    find_live,
-    has_owner_update,
-    is_running,
-    read_label,
-    to_digest,
-    update_state,
-)
-from swarmlab.docker_json import parse_enum
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
+from swarmlab.attached_swarm.spec_edits import PROBE, RETURN, Json, differs, find_label, read_label, to_digest
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
 from swarmlab.plugin import Move
 
@@ -51,14 +36,12 @@ RENEWED_LOGIN = api.Reason(
     "after its next deployment, or after 'docker service update --force SERVICE'",
 )
 _SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
-#: States of a task that has ended by itself.
-FAILURES = ("complete", "failed", "rejected")
 
 
 class MoveAttempt(ABC):
     """What follows a write. `label` is that of the temporary spec; None: there is no such spec."""
 
-    def __init__(self, label: str | None, order: str, tasks: Sequence[Json], now: api.Instant) -> None:
+    def __init__(self, label: str | None, order: str, reading: ServiceReading, now: api.Instant) -> None:
         self.label = label
         self.order = order
         self.begun_at = now
@@ -75,41 +58,41 @@ class MoveAttempt(ABC):
         self.ended_at: api.Instant | None = None
         self.why: api.Reason | None = None
         self.scope: FailureScope = ""
-        self._earlier_tasks = {task["ID"] for task in tasks}
+        self._earlier_tasks = {task["ID"] for task in reading.tasks}
         #: {id: task} of those before the write, or during the mark. Docker may delete a task soon after its end.
-        self.known_tasks = {task["ID"]: task for task in tasks}
+        self.known_tasks = {task["ID"]: task for task in reading.tasks}
 
     @abstractmethod
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
         """Find the new task, and end the attempt if it has succeeded or has to be given up."""
 
     def end(self, now: api.Instant, why: api.Reason | None = None, scope: FailureScope = "") -> None:
         self.ended_at, self.why, self.scope = now, why, scope
 
-    def was_written(self, service: Json, tasks: Sequence[Json]) -> bool:
+    def was_written(self, reading: ServiceReading) -> bool:
         """Return whether the write that begins this attempt has happened."""
         if self.label is None:
-            return all(task["ID"] != self.old for task in tasks)
-        return find_label(service["Spec"]) == self.label
+            return all(task["ID"] != self.old for task in reading.tasks)
+        return reading.label == self.label
 
-    def has_arrived(self, tasks: Sequence[Json]) -> bool:
+    def has_arrived(self, reading: ServiceReading) -> bool:
         """Return whether the new task runs in place of the old one."""
-        live = {task["ID"]: task for task in find_live(tasks)}
+        live = {task["ID"]: task for task in reading.live}
         return self.new in live and is_running(live[self.new]) and self.old not in live
 
-    def is_cut_short(self, tasks: Sequence[Json]) -> bool:
+    def is_cut_short(self, reading: ServiceReading) -> bool:
         """Return whether SwarmKit has stopped the old task in favour of a new one that was to run first."""
-        old = next((task for task in tasks if task["ID"] == self.old), None)
+        old = next((task for task in reading.tasks if task["ID"] == self.old), None)
         if self.order != START_FIRST or old is None or old["Status"]["State"] in FAILURES:
             return False
-        live = [task for task in find_live(tasks) if task.get("Slot") == self.slot]
+        live = [task for task in reading.live if task.get("Slot") == self.slot]
         if any(differs(task["Spec"], old["Spec"]) for task in live):
             return False  # A deployment has stopped it, in the owner's order.
         return [task["ID"] for task in live] == [self.new] and not is_running(live[0]) and not has_stopped(live[0])
 
-    def take_new(self, tasks: Sequence[Json]) -> Json | None:
+    def take_new(self, reading: ServiceReading) -> Json | None:
         """Return the new task, and store where it is."""
-        new = next((task for task in tasks if task["ID"] == self.new), None)
+        new = next((task for task in reading.tasks if task["ID"] == self.new), None)
         if new is not None:
             self.slot, self.target = new.get("Slot") or 0, api.NodeId(new.get("NodeID") or "")
             self.is_scheduled = bool(self.target or new["Status"].get("Err"))
@@ -139,18 +122,20 @@ class MoveAttempt(ABC):
 
 
 class TaskEviction(MoveAttempt):
-    """A move by a temporary spec, which `spec` is. `tasks`: all of the service."""
+    """A move by a temporary spec, which `spec` is."""
 
-    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant, *, waits_for_room: bool = False) -> None:
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant, *, waits_for_room: bool = False) -> None:
         parts = read_label(spec)
-        super().__init__(find_label(spec), parts.order if parts else START_FIRST, tasks, now)
+        super().__init__(find_label(spec), parts.order if parts else START_FIRST, reading, now)
         self.source, self._waits_for_room = parts.source if parts else api.NodeId(""), waits_for_room
         self.written, self._digest = spec, parts.digest if parts else ""
-        live = find_live(tasks)
+        live = reading.live
         leaving = [task for task in live if task.get("NodeID") == self.source]
         if self.order == STOP_FIRST:  # Another instance may have stopped the old task already.
             starting = {task.get("Slot") for task in live if not is_running(task)}
-            stopped = (task for task in tasks if task.get("NodeID") == self.source and task.get("Slot") in starting)
+            stopped = (
+                task for task in reading.tasks if task.get("NodeID") == self.source and task.get("Slot") in starting
+            )
             leaving = [*stopped, *leaving]
         #: {slot: its task on the source}
         self._leaving = {task.get("Slot"): api.TaskId(task["ID"]) for task in leaving}
@@ -168,27 +153,29 @@ class TaskEviction(MoveAttempt):
     def on_source_lost(self) -> None:
         self.lost_tasks |= self.known_tasks.keys() - self._stopped_tasks
 
-    def remember(self, tasks: Sequence[Json], *, is_marked: bool) -> None:
+    def remember(self, reading: ServiceReading, *, is_marked: bool) -> None:
         """Update `known_tasks`, and find the new task.
 
         A task that appears later than the first reading after the mark is not the move's.
         """
         # After an election, nodes report their ended tasks again, which overwrites the time of the end.
         ended = {key: task for key, task in self.known_tasks.items() if has_stopped(task) and not find_live([task])}
-        self.known_tasks |= {task["ID"]: task for task in tasks if self._was_marked or task["ID"] in self.known_tasks}
+        self.known_tasks |= {
+            task["ID"]: task for task in reading.tasks if self._was_marked or task["ID"] in self.known_tasks
+        }
         self.known_tasks |= ended
-        self._stopped_tasks = self.known_tasks.keys() - {task["ID"] for task in find_live(tasks)}
+        self._stopped_tasks = self.known_tasks.keys() - reading.live_ids
         self._was_marked &= is_marked
-        self._find_new(tasks)
+        self._find_new(reading)
 
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        self._find_new(tasks)
-        new, live = self.take_new(tasks), find_live(tasks)
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        self._find_new(reading)
+        new, live = self.take_new(reading), reading.live
         if self.target and self.target == self.source:
             self.end(now, _SAME_NODE, "target")
-        elif self.has_arrived(tasks):
+        elif self.has_arrived(reading):
             self.end(now)
-        elif self._is_changed(service["Spec"]) or has_owner_update(service, tasks):
+        elif self._is_changed(reading.spec) or reading.has_owner_update:
             self.end(now, UPDATED)
         elif any(task["ID"] != self.new and _finds_no_node(task) and task.get("Slot") != self.slot for task in live):
             self.end(now, api.Reason("other", "another task of the service needed a node meanwhile"))
@@ -198,23 +185,23 @@ class TaskEviction(MoveAttempt):
                 self.end(now, api.Reason("other", "Docker's managers keep the old task"))
         else:
             self._end_if_failed(new, now, waits_for_room=self._waits_for_room)
-        if self.ended_at is None and self._has_lost_old_task(tasks):
+        if self.ended_at is None and self._has_lost_old_task(reading):
             self.end(now, api.Reason("other", "the old task ended meanwhile"))
 
-    def _find_new(self, tasks: Sequence[Json]) -> None:
+    def _find_new(self, reading: ServiceReading) -> None:
         """Find the task that the update has created. One that follows a failure is a restart."""
-        failed = {task["ID"] for task in tasks if task["Status"]["State"] in FAILURES}
+        failed = {task["ID"] for task in reading.tasks if task["Status"]["State"] in FAILURES}
         slots = {slot for slot, old in self._leaving.items() if old not in failed}
-        added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
+        added = [task for task in reading.tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
         if added and not self.new and self.ended_at is None:
             # While the mark stays, a new leader begins to replace a second task, for which the target has no room.
             first = min(added, key=lambda task: (not task.get("NodeID"), creation_time(task), not has_stopped(task)))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
             self.slot = first.get("Slot") or 0
 
-    def _has_lost_old_task(self, tasks: Sequence[Json]) -> bool:
+    def _has_lost_old_task(self, reading: ServiceReading) -> bool:
         """Return whether the task that was to keep running has ended; before there is a new one, all on the source."""
-        live = {task["ID"] for task in find_live(tasks)}
+        live = reading.live_ids
         if not self.new:
             return live.isdisjoint(self._leaving.values())
         return self.order == START_FIRST and self.old not in live
@@ -229,25 +216,25 @@ class TaskEviction(MoveAttempt):
 
 
 class TaskRemoval(MoveAttempt):
-    """A move by the removal of its task. SwarmKit fills the lowest free slot. `tasks`: all of the service."""
+    """A move by the removal of its task. SwarmKit fills the lowest free slot."""
 
-    def __init__(self, tasks: Sequence[Json], now: api.Instant, move: Move) -> None:
-        super().__init__(None, STOP_FIRST, tasks, now)
+    def __init__(self, reading: ServiceReading, now: api.Instant, move: Move) -> None:
+        super().__init__(None, STOP_FIRST, reading, now)
         self.old, self.source = move.task, move.source
-        self._other_slots = {task.get("Slot") for task in find_live(tasks) if task["ID"] != move.task}
+        self._other_slots = {task.get("Slot") for task in reading.live if task["ID"] != move.task}
 
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:  # noqa: ARG002
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
         added = [
             task
-            for task in tasks
+            for task in reading.tasks
             if task["ID"] not in self._earlier_tasks and task.get("Slot") not in self._other_slots
         ]
         if added and not self.new:
             self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not has_stopped(task), task["ID"]))["ID"])
-        new = self.take_new(tasks)
+        new = self.take_new(reading)
         if self.target == self.source:
             self.end(now, _SAME_NODE, "target")
-        elif self.has_arrived(tasks):
+        elif self.has_arrived(reading):
             self.end(now)
         else:
             self._end_if_failed(new, now, waits_for_room=False)
@@ -256,25 +243,25 @@ class TaskRemoval(MoveAttempt):
 class LoginProbe(MoveAttempt):
     """The wait for a new task that must not come; see `to_probe_spec`."""
 
-    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        super().__init__(find_label(spec), START_FIRST, tasks, now)
-        live, placement = find_live(tasks), spec["TaskTemplate"].get("Placement")
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
+        super().__init__(find_label(spec), START_FIRST, reading, now)
+        live, placement = reading.live, spec["TaskTemplate"].get("Placement")
         #: SwarmKit skips the slots whose tasks have this spec. Each change adds one, so repeated probes come to an end.
         self._skipped_slots = {task.get("Slot") for task in live}
         self._skipped_slots -= {task.get("Slot") for task in live if task["Spec"].get("Placement") != placement}
-        self._tested = self._find_tested(tasks)
+        self._tested = self._find_tested(reading)
         #: SwarmKit may have spent the write on a replica that does not run. Then it has tested no other task.
         self.is_spent = False
 
-    def _find_tested(self, tasks: Sequence[Json]) -> set[str]:
-        return {task["ID"] for task in find_live(tasks) if task.get("Slot") not in self._skipped_slots}
+    def _find_tested(self, reading: ServiceReading) -> set[str]:
+        return {task["ID"] for task in reading.live if task.get("Slot") not in self._skipped_slots}
 
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        if find_label(service["Spec"]) != self.label or has_owner_update(service, tasks):
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        if reading.label != self.label or reading.has_owner_update:
             self.end(now, UPDATED)
-        elif any(any(map(is_running, slot)) for slot in doubled_slots(tasks)):
+        elif any(any(map(is_running, slot)) for slot in reading.doubled_slots):
             self.end(now, RENEWED_LOGIN, "service")
-        elif self._find_tested(tasks) != self._tested:
+        elif self._find_tested(reading) != self._tested:
             self.is_spent = True
             self.end(now)
         elif api.between(self.begun_at, now) >= PROBE_TIME:
@@ -284,53 +271,43 @@ class LoginProbe(MoveAttempt):
 class ReplicaReturn(MoveAttempt):
     """The replacement of a failed move's task. It is over once the new task has a node, or none is needed."""
 
-    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        super().__init__(find_label(spec), STOP_FIRST, tasks, now)
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, reading, now)
         parts = read_label(spec)
         self._wrong_nodes = {"", parts.source if parts else ""}
 
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        live = find_live(tasks)
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        live = reading.live
         is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
-        is_done = is_done and len(live) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        is_done = is_done and len(live) >= reading.replicas
         # SwarmKit replaces no second task. One that goes on to run on the excluded node would stop if the node changed.
         has_replaced = any(task["ID"] not in self._earlier_tasks and task.get("NodeID") for task in live)
-        is_done = is_done or (has_replaced and not doubled_slots(tasks))
-        if is_done or find_label(service["Spec"]) != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
+        is_done = is_done or (has_replaced and not reading.doubled_slots)
+        if is_done or reading.label != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
             self.end(now)
 
 
 class SlotRefill(MoveAttempt):
     """The start of replicas that their restart policy has given up; `spec`: that of the rollback."""
 
-    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        super().__init__(find_label(spec), STOP_FIRST, tasks, now)
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, reading, now)
 
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        placed = [task for task in find_live(tasks) if task.get("NodeID")]
-        self.is_scheduled = len(placed) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
-        is_done = self.is_scheduled and update_state(service) != "rollback_started"
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        placed = [task for task in reading.live if task.get("NodeID")]
+        self.is_scheduled = len(placed) >= reading.replicas
+        is_done = self.is_scheduled and reading.update_state != "rollback_started"
         if is_done or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
             self.end(now)
 
 
-def to_attempt(spec: Json, tasks: Sequence[Json], now: api.Instant) -> MoveAttempt:
+def to_attempt(spec: Json, reading: ServiceReading, now: api.Instant) -> MoveAttempt:
     """Return what follows the write of this temporary spec, by any instance."""
     parts = read_label(spec)
     kind = parts.kind if parts is not None else ""
     if kind == PROBE:
-        return LoginProbe(spec, tasks, now)
-    return ReplicaReturn(spec, tasks, now) if kind == RETURN else TaskEviction(spec, tasks, now)
-
-
-def creation_time(task: Json) -> datetime:
-    """Return when Docker's leader has created the task."""
-    return datetime.fromisoformat(task["CreatedAt"])
-
-
-def has_stopped(task: Json) -> bool:
-    """Return whether the task has ended."""
-    return parse_enum(api.TaskState, task["Status"]["State"]) > api.TaskState.RUNNING
+        return LoginProbe(spec, reading, now)
+    return ReplicaReturn(spec, reading, now) if kind == RETURN else TaskEviction(spec, reading, now)
 
 
 def _finds_no_node(task: Json) -> bool:

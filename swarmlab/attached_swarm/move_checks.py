@@ -1,17 +1,11 @@
 """What a requested move would write in a Docker Swarm, and why it must not begin."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 
 from swarmlab import api
 from swarmlab.attached_swarm.promises import find_objection, is_removable
-from swarmlab.attached_swarm.service_move import (
-    ServiceMove,
-)
-from swarmlab.attached_swarm.spec_edits import (
-    Json,
-    count_live,
-    find_live,
-)
+from swarmlab.attached_swarm.reading import ServiceReading
+from swarmlab.attached_swarm.service_move import ServiceMove
 from swarmlab.manager.bystanders import (
     explain_node_write,
     explain_pause,
@@ -23,9 +17,7 @@ from swarmlab.manager.bystanders import (
     needs_mark,
 )
 from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.moves import (
-    TASKS_CHANGED,
-)
+from swarmlab.manager.moves import TASKS_CHANGED
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
@@ -34,12 +26,12 @@ from swarmlab.store import Snapshot
 NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
 
 
-def is_by_removal(view: Snapshot, move: Move, service: Json) -> bool:
+def is_by_removal(view: Snapshot, move: Move, reading: ServiceReading) -> bool:
     """Return whether the move may remove its task. That deletes its volumes, and may bring it back to its node."""
     task = view.task(move.task)
     is_known = task is not None and task.status.container is not None and task.status.container.image is not None
     is_bare = task is not None and is_known and not find_local_volumes(task)
-    return is_bare and not move.releases and is_removable(service["Spec"])
+    return is_bare and not move.releases and is_removable(reading.spec)
 
 
 def find_overlays(view: Snapshot, move: Move, moving: Collection[api.ServiceId]) -> dict[api.NodeId, str]:
@@ -74,22 +66,20 @@ def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) 
     return explain_pause(view, move.source, find_displaced(view, move.source) - {move.service})
 
 
-def check_request(
-    view: Snapshot, moving: ServiceMove, service: Json, tasks: Sequence[Json], *, removes: bool
-) -> api.Reason | None:
+def check_request(view: Snapshot, moving: ServiceMove, reading: ServiceReading, *, removes: bool) -> api.Reason | None:
     """Return why the request must not begin after this reading of its service; None if it may."""
     move = moving.request
     assert move is not None, "only a request is checked"
     if blocked := load_state(view).blocking_reason:
         return api.Reason("other", "{}", (blocked,))
     # The spec for rollbacks may be that of the probe.
-    if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=removes):
+    if why := find_objection(ServiceReading({**reading.service, "PreviousSpec": None}, reading.tasks), removes=removes):
         return why
-    if {task["ID"] for task in find_live(tasks)} != moving.planned_tasks:
+    if reading.live_ids != moving.planned_tasks:
         return TASKS_CHANGED
     if not api.node_takes_tasks(view.node(move.to)):
         return api.Reason("target", "the target takes no tasks")
     owners = view.service(moving.id)
     if owners is not None and not removes and (why := find_misplaced_sibling(view, owners, move.source)):
         return why
-    return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
+    return NOT_ALONE if move.releases and reading.count_on(move.source) > 1 else None

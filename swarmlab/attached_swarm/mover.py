@@ -113,6 +113,7 @@ from swarmlab.attached_swarm.mover_messages import (
     WriteService,
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
+from swarmlab.attached_swarm.reading import ServiceReading, is_running
 from swarmlab.attached_swarm.replica_returns import ReturnStep, find_open_nodes
 from swarmlab.attached_swarm.service_move import (
     MoveState,
@@ -127,38 +128,22 @@ from swarmlab.attached_swarm.service_move import (
     report_side_effects,
     report_unwatched_stops,
 )
-from swarmlab.attached_swarm.spec_edits import (
-    Json,
-    count_live,
-    doubled_slots,
-    find_excluded,
-    find_label,
-    find_live,
+from swarmlab.attached_swarm.spec_edits import Json, find_label, read_label, to_digest, to_owner_spec
+from swarmlab.attached_swarm.temporary_specs import (
     find_release,
     find_repair,
     find_undo,
-    has_older_tasks,
-    has_remains,
     is_restore_paused,
     is_restored,
-    is_running,
-    is_safe_to_restore,
     may_roll_back_to_probe,
     needs_probe,
-    read_label,
-    to_digest,
     to_evict_spec,
     to_next_probe_spec,
-    to_owner_spec,
     to_parked_spec,
     to_probe_spec,
-    update_state,
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
-from swarmlab.manager.bystanders import (
-    find_bystander,
-    find_changed_overlay,
-)
+from swarmlab.manager.bystanders import find_bystander, find_changed_overlay
 from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
     REBALANCER,
@@ -334,17 +319,17 @@ class SwarmMover:
             return None
         return self._marks.free_at(move.source, move.to, now)
 
-    def _write(self, moving: ServiceMove, service: Json, spec: Json) -> Effect:
-        moving.is_busy, moving.probe.is_repeating = True, spec == service["Spec"]
-        return WriteService(moving.id, service["Version"]["Index"], spec)
+    def _write(self, moving: ServiceMove, reading: ServiceReading, spec: Json) -> Effect:
+        moving.is_busy, moving.probe.is_repeating = True, spec == reading.spec
+        return WriteService(moving.id, reading.version, spec)
 
     def _write_temporary(
-        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], spec: Json, attempt: MoveAttempt
+        self, moving: ServiceMove, reading: ServiceReading, spec: Json, attempt: MoveAttempt
     ) -> Effect:
         is_own = moving.state == MoveState.MARKING or not moving.returns.moves
         moving.state, moving.attempt, moving.has_written = MoveState.FOLLOWING, attempt, True
-        moving.is_own, moving.excluded = is_own, find_excluded(spec, tasks)
-        return self._write(moving, service, spec)
+        moving.is_own, moving.excluded = is_own, reading.with_spec(spec).excluded
+        return self._write(moving, reading, spec)
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
@@ -376,22 +361,24 @@ class SwarmMover:
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Make the next step of the service's move."""
         moving.is_busy = False
-        service, tasks = read.data, read.tasks
-        if service is None:
+        if read.data is None:
             yield from self._on_unreadable(moving, read, now)
             return
-        moving.excluded = find_excluded(service["Spec"], tasks)
-        moving.probe.on_read(service)
-        if moving.error and moving.attempt is not None and not moving.attempt.was_written(service, tasks):
+        reading = ServiceReading(read.data, read.tasks)
+        moving.excluded = reading.excluded
+        moving.probe.on_read(reading)
+        if moving.error and moving.attempt is not None and not moving.attempt.was_written(reading):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
             moving.returns.moves.clear()
             yield from report_refusal(moving, why, "service")
         moving.error = ""
         if isinstance(attempt := moving.attempt, TaskEviction):
-            attempt.remember(tasks, is_marked=self._marks.holder == moving.id or self._marks.is_marked(attempt.source))
-        if side_effects.is_cut_short(self._view, service, tasks, moving.attempt):
-            name = service["Spec"]["Name"]
+            attempt.remember(
+                reading, is_marked=self._marks.holder == moving.id or self._marks.is_marked(attempt.source)
+            )
+        if side_effects.is_cut_short(self._view, reading, moving.attempt):
+            name = reading.name
             yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
         steps = {
             MoveState.WAITING: self._wait,
@@ -404,7 +391,7 @@ class SwarmMover:
         # A step that changes the state without a request leaves the same reading to the next one.
         while state != moving.state and not moving.is_busy:
             state = moving.state
-            yield from steps[state](moving, service, tasks, now)
+            yield from steps[state](moving, reading, now)
 
     def _on_unreadable(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Refuse a move that has not begun. After an error, the service is read again."""
@@ -421,104 +408,100 @@ class SwarmMover:
 
     # --- the states
 
-    def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
-        if due := copied_updates.find_due_write(service):
+    def _wait(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+        if due := copied_updates.find_due_write(reading):
             yield from report_refusal(moving, _UPDATING)
-            if moving.repetition.follow_due(service, tasks, now):
-                yield self._write(moving, service, due)
+            if moving.repetition.follow_due(reading, now):
+                yield self._write(moving, reading, due)
             else:
                 self._read_later(moving, now, now)
             return
-        yield from report_detours(self._view, moving, tasks)
-        repeat, is_lost = moving.repetition.follow(service, now)
+        yield from report_detours(self._view, moving, reading)
+        repeat, is_lost = moving.repetition.follow(reading, now)
         if is_lost:
-            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
-        if find_label(service["Spec"]) is not None:
+            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(reading.name)))
+        if reading.label is not None:
             yield from report_refusal(moving, TASKS_CHANGED)
-            yield from report_unwatched_stops(self._view, moving, service["Spec"], tasks)
-            moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
+            yield from report_unwatched_stops(self._view, moving, reading.spec, reading)
+            moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(reading.spec, reading, now)
             moving.needs_plan = True
             moving.check_source(self._view)
-            nodes = sorted(side_effects.find_move_nodes(service["Spec"], tasks))
+            nodes = sorted(side_effects.find_move_nodes(reading.spec, reading))
             moving.overlay_nodes = tuple(
                 node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))
             )
         elif repeat is not None and moving.repetition.reverted is not None:
             yield from report_refusal(moving, _UPDATING)
             is_late = now > api.after(moving.repetition.reverted.at, UPDATE_TIMEOUT)
-            if is_late or copied_updates.has_converged(service, tasks):
-                parked = to_parked_spec(service, tasks, (node.id for node in self._view.nodes()), repeat)
-                yield self._write(moving, service, parked)
+            if is_late or copied_updates.has_converged(reading):
+                parked = to_parked_spec(reading, (node.id for node in self._view.nodes()), repeat)
+                yield self._write(moving, reading, parked)
             else:
                 self._read_later(moving, now, now)
-        elif step := moving.returns.next_step(self._view, service, tasks, now):
-            yield from self._bring_back(moving, step, service, tasks, now)
-        elif has_remains(service) and not (
+        elif step := moving.returns.next_step(self._view, reading, now):
+            yield from self._bring_back(moving, step, reading, now)
+        elif reading.has_remains and not (
             moving.probe.has_passed and moving.request is not None and moving.has_written
         ):
-            yield from self._remove_remains(moving, service, tasks, now)
+            yield from self._remove_remains(moving, reading, now)
         elif moving.request is None and now < moving.monitored_until:
             self._read_later(moving, now, now)
         elif moving.request is None:
             if moving.probe.has_passed and moving.probe.is_for_return:
-                self._probed_versions[moving.id] = service["Version"]["Index"]
+                self._probed_versions[moving.id] = reading.version
             del self._services[moving.id]
             self._readings.schedule(moving.id, None)
             yield from [PostEvent(REBALANCER, PlanOutdated())] if moving.needs_plan else ()
-        elif why := self._find_objection(moving, moving.request, service, tasks):
+        elif why := self._find_objection(moving, moving.request, reading):
             yield from report_refusal(moving, why)
             yield from self._read(moving.id)
         else:
-            yield from self._begin(moving, moving.request, service, tasks, now)
+            yield from self._begin(moving, moving.request, reading, now)
 
-    def _remove_remains(
-        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant
-    ) -> Iterator[Effect]:
+    def _remove_remains(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
-        spec, before = find_repair(service), service.get("PreviousSpec")
+        spec, before = find_repair(reading), reading.previous_spec
         parts = read_label(before or {})
-        is_deployed = parts is not None and parts.digest not in ("", to_digest(service["Spec"]["TaskTemplate"]))
-        if is_restore_paused(service, tasks, is_own=moving.has_restored):
-            spec = service["Spec"]
+        is_deployed = parts is not None and parts.digest not in ("", to_digest(reading.spec["TaskTemplate"]))
+        if is_restore_paused(reading, is_own=moving.has_restored):
+            spec = reading.spec
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
-        is_unproven = is_deployed and bool(live := find_live(tasks)) and not any(map(is_running, live))
+        is_unproven = is_deployed and bool(live := reading.live) and not any(map(is_running, live))
         if spec is not None and is_unproven:  # That may last for ever, so the process does not wait for it.
             moving.has_written = False
         if spec is None or is_unproven:
-            moving.has_restored &= is_restored(service) and update_state(service) == "updating"
+            moving.has_restored &= is_restored(reading) and reading.update_state == "updating"
             yield from report_refusal(moving, _UPDATING)
             is_awaited = moving.has_written or moving.has_restored
             self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if is_awaited else RETRY_INTERVAL))
-        elif self._marks.written & side_effects.find_move_nodes(before, tasks):
+        elif self._marks.written & side_effects.find_move_nodes(before, reading):
             self._read_later(moving, now, now)
         else:
-            yield from report_unwatched_stops(self._view, moving, before, tasks)
+            yield from report_unwatched_stops(self._view, moving, before, reading)
             if is_deployed:
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
-            yield self._write(moving, service, spec)
+            yield self._write(moving, reading, spec)
 
-    def _begin(
-        self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
-    ) -> Iterator[Effect]:
-        if self._removes(move, service):
+    def _begin(self, moving: ServiceMove, move: Move, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+        if self._removes(move, reading):
             if self._find_overlays(move) and self._free_at(move, now) != now:
                 moving.needs_turn = True
                 return
             moving.overlay_nodes = tuple(self._find_overlays(move))
-            moving.state, moving.attempt = MoveState.FOLLOWING, TaskRemoval(tasks, now, move)
+            moving.state, moving.attempt = MoveState.FOLLOWING, TaskRemoval(reading, now, move)
             moving.is_own = moving.is_busy = True
             yield RemoveTask(moving.id, move.task)
-        elif not moving.probe.has_passed and needs_probe(service, tasks):
-            yield self._probe(moving, service, tasks, now)
+        elif not moving.probe.has_passed and needs_probe(reading):
+            yield self._probe(moving, reading, now)
         elif self._free_at(move, now) != now:
             moving.needs_turn = True
         else:
             moving.probe.has_passed = True
-            yield self._take_turn(moving, service, move.source)
+            yield self._take_turn(moving, reading, move.source)
 
-    def _take_turn(self, moving: ServiceMove, service: Json, node: api.NodeId) -> Effect:
+    def _take_turn(self, moving: ServiceMove, reading: ServiceReading, node: api.NodeId) -> Effect:
         moving.state, moving.is_busy = MoveState.MARKING, True
-        moving.mark = f"{moving.id}.{service['Version']['Index']}"
+        moving.mark = f"{moving.id}.{reading.version}"
         self._marks.take_turn(moving.id)
         return ReadNode(node, moving.id)
 
@@ -546,9 +529,9 @@ class SwarmMover:
         moving.is_busy, moving.mark = False, ""
         yield from self._read(moving.id)
 
-    def _probe(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect:
-        spec = to_probe_spec(service, tasks, find_open_nodes(self._view))
-        return self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
+    def _probe(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Effect:
+        spec = to_probe_spec(reading, find_open_nodes(self._view))
+        return self._write_temporary(moving, reading, spec, LoginProbe(spec, reading, now))
 
     def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy, moving.mark = False, event.mark
@@ -567,41 +550,39 @@ class SwarmMover:
         self._return_to_waiting(moving, now)
         yield from self._read(moving.id)
 
-    def _evict(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
+    def _evict(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
         move = moving.request
         assert move is not None, "only a request marks a node"
         # The removal of another instance's mark would stop all tasks on an excluded node.
-        lacks_mark = not moving.mark and (count_live(tasks)[move.source] > 1 or self._marks.is_marked(move.source))
-        is_changed = not moving.probe.has_passed or find_label(service["Spec"]) is not None
-        if lacks_mark or is_changed or self._find_objection(moving, move, service, tasks):
+        lacks_mark = not moving.mark and (reading.count_on(move.source) > 1 or self._marks.is_marked(move.source))
+        is_changed = not moving.probe.has_passed or reading.label is not None
+        if lacks_mark or is_changed or self._find_objection(moving, move, reading):
             self._return_to_waiting(moving, now)
             return
-        spec = to_evict_spec(
-            service, tasks, find_open_nodes(self._view), (move.source, move.to), move.order, moving.mark
-        )
+        spec = to_evict_spec(reading, find_open_nodes(self._view), (move.source, move.to), move.order, moving.mark)
         moving.tries, moving.overlay_nodes = moving.tries + 1, tuple(self._find_overlays(move))
         yield self._write_temporary(
-            moving, service, tasks, spec, TaskEviction(spec, tasks, now, waits_for_room=move.releases)
+            moving, reading, spec, TaskEviction(spec, reading, now, waits_for_room=move.releases)
         )
 
-    def _refill(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
-        is_temporary = find_label(service["Spec"]) is not None
-        step = None if is_temporary else moving.returns.next_step(self._view, service, tasks, now)
+    def _refill(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+        is_temporary = reading.label is not None
+        step = None if is_temporary else moving.returns.next_step(self._view, reading, now)
         if step is None or step.refill is None:
             self._return_to_waiting(moving, now)
             return
         moving.state, moving.is_busy = MoveState.FOLLOWING, True
-        moving.attempt = SlotRefill(service["PreviousSpec"], tasks, now)
+        moving.attempt = SlotRefill(reading.service["PreviousSpec"], reading, now)
         nodes = find_open_nodes(self._view)
         moving.overlay_nodes = tuple(node for node in nodes if find_changed_overlay(self._view, moving.id, node))
-        yield WriteService(moving.id, service["Version"]["Index"], service["Spec"], rolls_back=True)
+        yield WriteService(moving.id, reading.version, reading.spec, rolls_back=True)
 
-    def _follow(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
+    def _follow(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
         attempt = moving.attempt
         assert attempt is not None, "a write has begun this state"
         had_target = attempt.target
         if attempt.ended_at is None:
-            attempt.follow(service, tasks, now)
+            attempt.follow(reading, now)
         if attempt.is_scheduled or attempt.ended_at is not None or api.between(attempt.begun_at, now) >= MARK_TIME:
             self._marks.release(moving.id, now)
         if moving.is_own and attempt.target and not had_target:
@@ -609,72 +590,70 @@ class SwarmMover:
         if isinstance(attempt, LoginProbe):
             moving.probe.has_passed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
         is_returning = isinstance(attempt, LoginProbe | ReplicaReturn) and moving.probe.has_passed and not moving.is_own
-        is_returning &= find_label(service["Spec"]) == attempt.label
+        is_returning &= reading.label == attempt.label
         if attempt.ended_at is None:
             self._read_later(moving, attempt.begun_at, now)
         elif isinstance(attempt, LoginProbe) and attempt.is_spent and moving.returns.moves:
-            spec = to_next_probe_spec(service)
-            yield self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
-        elif is_returning and (step := moving.returns.next_direct_step(self._view, service, tasks, now)):
-            yield from self._bring_back(moving, step, service, tasks, now)
+            spec = to_next_probe_spec(reading)
+            yield self._write_temporary(moving, reading, spec, LoginProbe(spec, reading, now))
+        elif is_returning and (step := moving.returns.next_direct_step(self._view, reading, now)):
+            yield from self._bring_back(moving, step, reading, now)
         else:
             moving.state = MoveState.RESTORING
 
-    def _restore(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
-        attempt, label = moving.attempt, find_label(service["Spec"])
+    def _restore(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+        attempt, label = moving.attempt, reading.label
         assert attempt is not None, "an attempt has ended"
         assert attempt.ended_at is not None, "an attempt has ended"
         is_late = now > api.after(attempt.ended_at, UPDATE_TIMEOUT)
-        reverted = copied_updates.to_reverted_spec(service, tasks)
-        if not is_late and attempt.order == STOP_FIRST and is_old_task_stopping(self._view, attempt, tasks):
+        reverted = copied_updates.to_reverted_spec(reading)
+        if not is_late and attempt.order == STOP_FIRST and is_old_task_stopping(self._view, attempt, reading):
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
-        elif isinstance(attempt, SlotRefill) and label is None and update_state(service) == "rollback_completed":
-            yield self._write(moving, service, service["Spec"])  # Scripts take that status for a failed deployment.
-        elif isinstance(attempt, LoginProbe) and may_roll_back_to_probe(service, tasks):
-            yield self._write(moving, service, service["Spec"])
+        elif isinstance(attempt, SlotRefill) and label is None and reading.update_state == "rollback_completed":
+            yield self._write(moving, reading, reading.spec)  # Scripts take that status for a failed deployment.
+        elif isinstance(attempt, LoginProbe) and may_roll_back_to_probe(reading):
+            yield self._write(moving, reading, reading.spec)
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
-        elif good := copied_updates.find_cancelled(service, tasks):
-            yield self._write(moving, service, good)
-        elif reverted and not has_held(self._view, moving, service, tasks, now):
+        elif good := copied_updates.find_cancelled(reading):
+            yield self._write(moving, reading, good)
+        elif reverted and not has_held(self._view, moving, reading, now):
             # The new task of the move may still start. It gets as long as it would without the update.
             is_stuck = now > api.after(attempt.ended_at, MOVE_TIMEOUT)
-            is_safe = is_stuck or is_safe_to_restore({**service, "Spec": reverted}, tasks)
-            if is_safe and copied_updates.find_first_updated(service, tasks) is None:
-                moving.repetition.reverted = RevertedUpdate(
-                    now, to_owner_spec(reverted), to_owner_spec(service["Spec"])
-                )
-                yield self._write(moving, service, reverted)
+            is_safe = is_stuck or reading.with_spec(reverted).is_safe_to_restore
+            if is_safe and copied_updates.find_first_updated(reading) is None:
+                moving.repetition.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(reading.spec))
+                yield self._write(moving, reading, reverted)
             else:
                 self._read_later(moving, now, now)
-        elif not is_late and is_safe_to_restore(service, tasks) and (release := find_release(service, tasks)):
-            if update_state(service):
+        elif not is_late and reading.is_safe_to_restore and (release := find_release(reading)):
+            if reading.update_state:
                 attempt.label = find_label(release)
-                yield self._write(moving, service, release)
+                yield self._write(moving, reading, release)
             else:  # SwarmKit has yet to act on the last write.
                 self._read_later(moving, now, now)
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
-        elif is_safe_to_restore(service, tasks) or (is_late and has_older_tasks(service, tasks)):
+        elif reading.is_safe_to_restore or (is_late and reading.has_older_tasks):
             moving.has_restored = True
-            yield self._write(moving, service, find_repair(service) or {})
-        elif (undo := find_undo(service, tasks)) is not None:
+            yield self._write(moving, reading, find_repair(reading) or {})
+        elif (undo := find_undo(reading)) is not None:
             attempt.label = find_label(undo)
-            yield self._write(moving, service, undo)
+            yield self._write(moving, reading, undo)
         else:
             self._read_later(moving, attempt.ended_at, now)
 
-    def _settle(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
+    def _settle(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
-        is_temporary = find_label(service["Spec"]) is not None
-        is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
+        is_temporary = reading.label is not None
+        is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, reading, now)
         timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
-        is_open = is_unchecked or bool(doubled_slots(tasks))
+        is_open = is_unchecked or bool(reading.doubled_slots)
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
             self._read_later(moving, now, now)
             return
         self._return_to_waiting(moving, now)
-        yield from report_further_stops(self._view, moving, attempt, tasks, now)
+        yield from report_further_stops(self._view, moving, attempt, reading, now)
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             return
         if isinstance(attempt, SlotRefill):
@@ -682,38 +661,40 @@ class SwarmMover:
         elif isinstance(attempt, LoginProbe) and not is_own:
             moving.returns.moves.clear()
         elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
-            yield from report_end(self._view, moving, attempt, tasks, now)
+            yield from report_end(self._view, moving, attempt, reading, now)
 
-    def _awaits_check(self, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant) -> bool:
+    def _awaits_check(
+        self, moving: ServiceMove, attempt: MoveAttempt, reading: ServiceReading, now: api.Instant
+    ) -> bool:
         """Return whether a written node has yet to be read. The result of a move includes what its writes have done."""
         if not isinstance(attempt, TaskEviction | TaskRemoval):
             return False
-        if attempt.source in moving.overlay_nodes and is_old_task_stopping(self._view, attempt, tasks):
+        if attempt.source in moving.overlay_nodes and is_old_task_stopping(self._view, attempt, reading):
             return True
         self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
         moving.is_checking = True
         return not self._marks.written.isdisjoint((attempt.source, *moving.overlay_nodes))
 
     def _bring_back(
-        self, moving: ServiceMove, step: ReturnStep, service: Json, tasks: Sequence[Json], now: api.Instant
+        self, moving: ServiceMove, step: ReturnStep, reading: ServiceReading, now: api.Instant
     ) -> Iterator[Effect]:
         lost = step.refill
-        if step.attempt and self._probed_versions.pop(moving.id, None) == service["Version"]["Index"]:
+        if step.attempt and self._probed_versions.pop(moving.id, None) == reading.version:
             moving.probe.has_passed = True
-        if step.attempt and not moving.probe.has_passed and needs_probe(service, tasks):
+        if step.attempt and not moving.probe.has_passed and needs_probe(reading):
             moving.probe.is_for_return = True
-            yield self._probe(moving, service, tasks, now)
+            yield self._probe(moving, reading, now)
         elif step.spec and step.attempt:
             moving.returns.writes_left -= bool(step.nodes)
             moving.overlay_nodes = tuple(
                 node for node in step.nodes if find_changed_overlay(self._view, moving.id, node)
             )
-            yield self._write_temporary(moving, service, tasks, step.spec, step.attempt)
+            yield self._write_temporary(moving, reading, step.spec, step.attempt)
         elif step.spec:
-            yield self._write(moving, service, step.spec)
+            yield self._write(moving, reading, step.spec)
         elif lost and self._marks.free_at(lost.to, lost.source, now) == now and lost.to not in self._excluded_nodes():
             moving.failed_target = lost.to
-            yield self._take_turn(moving, service, lost.to)
+            yield self._take_turn(moving, reading, lost.to)
         else:
             self._read_later(moving, now, now)
 
@@ -727,12 +708,10 @@ class SwarmMover:
             self._view, move, [key for key, each in self._services.items() if each.attempt]
         )
 
-    def _removes(self, move: Move, service: Json) -> bool:
-        return self._can_remove and move_checks.is_by_removal(self._view, move, service)
+    def _removes(self, move: Move, reading: ServiceReading) -> bool:
+        return self._can_remove and move_checks.is_by_removal(self._view, move, reading)
 
-    def _find_objection(
-        self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json]
-    ) -> api.Reason | None:
+    def _find_objection(self, moving: ServiceMove, move: Move, reading: ServiceReading) -> api.Reason | None:
         if self._is_stopped:
             return _STOPPED
-        return move_checks.check_request(self._view, moving, service, tasks, removes=self._removes(move, service))
+        return move_checks.check_request(self._view, moving, reading, removes=self._removes(move, reading))

@@ -1,26 +1,6 @@
-"""Effects and events between the mover and the connection to a stock Docker Swarm, and the table of all writes.
+"""Effects and events between the mover and the connection to a stock Docker Swarm.
 
-The parts that act are those of SwarmKit's `manager/`. Any later instance takes back what a killed one has left. The
-manual has the same table, in `docs/your-cluster/docker-swarm.md`.
-
-| effect | writes | who else acts on it | who may copy it | left after a kill |
-|---|---|---|---|---|
-| `MarkNode` | label, pause | `scheduler`, `jobs` | `docker node update` | a paused node |
-| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | its check, for the next instance |
-| `WriteService` | `EVICT` | `update`, `restart`, `scheduler` | `docker service update` | few nodes, slow updates |
-| | `RETURN`, `PROBE` | the same | the same | the same |
-| | the owner's spec | `update` keeps one task of a slot | nobody | a temporary spec for rollbacks |
-| | the same again | nobody | nobody | nothing |
-| | the last good spec | `update` takes an update back | `docker service update` | an update that is not made |
-| | the copied update, parked | `update` adds a task that waits | `docker service update` | no node for new tasks |
-| | the copied update | `update`, with the owner's settings | nobody | nothing |
-| | a rollback to the same spec | `replicated` fills lost slots | nobody | the status of a rollback |
-| `RemoveTask` | | `replicated` fills the slot; the agent deletes its volumes | nobody | nothing |
-
-Each write of a service replaces its spec for rollbacks. While a spec excludes a node, any change of that node lets
-`constraintenforcer` stop the service's tasks there. `csi` acts on new and ended tasks only. So does `allocator`, but it
-then writes the source or the target if an overlay network leaves or arrives, with the effects of `UnmarkNode`. Before a
-write, `swarmlab.manager.bystanders` and `promises` look for other tasks that it would stop; afterwards, `side_effects`.
+`docs/reference/docker-moves.md` has the table of all writes: who else acts on each, and what a kill leaves behind.
 """
 
 from collections.abc import Mapping

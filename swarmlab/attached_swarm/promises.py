@@ -2,20 +2,12 @@
 
 import json
 import re
-from collections.abc import Sequence
 from datetime import datetime
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.attached_swarm.spec_edits import (
-    BUSY,
-    Json,
-    find_live,
-    has_older_tasks,
-    has_remains,
-    to_owner_spec,
-    update_state,
-)
+from swarmlab.attached_swarm.reading import ServiceReading
+from swarmlab.attached_swarm.spec_edits import Json, to_owner_spec
 from swarmlab.docker_json import service_from_json
 from swarmlab.manager.mounts import find_own_name, find_shared_writes
 from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
@@ -50,30 +42,31 @@ _SLOT = re.compile(r"\{\{[^}]*\.Slot\b")
 
 
 def make_promise(
-    service: Json, tasks: Sequence[Json], now: api.Instant, rollback_time: api.Duration, *, can_remove: bool
+    reading: ServiceReading, now: api.Instant, rollback_time: api.Duration, *, can_remove: bool
 ) -> MovePromise:
     """Return the promise for a service.
 
     Args:
-        service: The service. One that is being moved is judged as its owner left it.
-        tasks: All of its tasks.
+        reading: The service. One that is being moved is judged as its owner left it.
         now: The current time.
         rollback_time: How long automatic moves leave a service alone after a deployment.
         can_remove: SwarmKit's control socket is there, and the service's image is known to declare no volume.
     """
-    spec = to_owner_spec(service["Spec"])
+    spec = to_owner_spec(reading.spec)
     removes = can_remove and is_removable(spec)
     refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
     grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
     if (_DEFAULT_GRACE if grace is None else grace) > LONGEST_GRACE:
         refused[STOP_FIRST] = _LONG_GRACE
-    deployed, recent = None if removes else _deployed_at(service), ""
+    deployed, recent = None if removes else _deployed_at(reading), ""
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
     copies_order = not removes and _has_safer_updates(spec)
     container, labels = spec["TaskTemplate"].get("ContainerSpec") or {}, spec.get("Labels") or {}
-    writes = bool(container.get("Mounts")) and find_shared_writes(service_from_json(service).spec.task) is not None
+    writes = (
+        bool(container.get("Mounts")) and find_shared_writes(service_from_json(reading.service).spec.task) is not None
+    )
     risk, on_request = _find_deployment_risk(spec, writes=writes), recent
     if copies_order:
         on_request = f"{_COPIED_ORDER}; move it with 'swarmlab rebalance apply', or remove its label {ORDER}"
@@ -95,7 +88,7 @@ def make_promise(
         f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
     }
     return MovePromise(
-        objection=str(find_objection(service, tasks, removes=removes) or ""),
+        objection=str(find_objection(reading, removes=removes) or ""),
         only_on_request=on_request,
         refused_orders=refused,
         # The order of its updates does not count: stop-first is Docker's default.
@@ -121,21 +114,21 @@ def is_removable(spec: Json) -> bool:
     return stops_first and needs_no_steering and not has_mounts and not _uses_slot(spec)
 
 
-def find_objection(service: Json, tasks: Sequence[Json], *, removes: bool = False) -> api.Reason | None:
+def find_objection(reading: ServiceReading, *, removes: bool = False) -> api.Reason | None:
     """Return why no task of the service can be moved now; None if one can. `removes`: the spec is not written."""
-    spec = service["Spec"]
+    spec = reading.spec
     replicas = spec["Mode"].get("Replicated", {}).get("Replicas")
     if replicas is None:
         return api.Reason("policy", "only tasks of replicated services are moved")
     if not removes and spec["TaskTemplate"].get("Placement") is None:
         return api.Reason("policy", _NO_PLACEMENT)
-    if has_remains(service):
+    if reading.has_remains:
         return None
-    if update_state(service) in BUSY:
-        return api.Reason("update", "its update is {}", (update_state(service),))
-    if has_older_tasks(service, tasks):
+    if reading.is_updating:
+        return api.Reason("update", "its update is {}", (reading.update_state,))
+    if reading.has_older_tasks:
         return api.Reason("update", "some of its tasks have an older spec: each write would restart them")
-    live = find_live(tasks)
+    live = reading.live
     running = {task.get("Slot") for task in live if task["Status"]["State"] == "running"}
     # A removal lacks a replica itself. The rebalancer lets no task stop first while too many are missing.
     if not removes and (len(running) != replicas or len(live) != replicas):
@@ -180,12 +173,12 @@ def _uses_slot(spec: Json) -> bool:
     return bool(_SLOT.search(json.dumps(spec["TaskTemplate"])))
 
 
-def _deployed_at(service: Json) -> api.Instant | None:
+def _deployed_at(reading: ServiceReading) -> api.Instant | None:
     """Return when the last change ended that a rollback would undo; None if there is none, or it only scaled."""
-    before = service.get("PreviousSpec")
-    if before is None or has_remains(service) or _without_counts(before) == _without_counts(service["Spec"]):
+    before = reading.previous_spec
+    if before is None or reading.has_remains or _without_counts(before) == _without_counts(reading.spec):
         return None
-    return api.Instant(round(datetime.fromisoformat(service["UpdatedAt"]).timestamp()) * api.SECOND)
+    return api.Instant(round(datetime.fromisoformat(reading.service["UpdatedAt"]).timestamp()) * api.SECOND)
 
 
 def _without_counts(spec: Json) -> Json:

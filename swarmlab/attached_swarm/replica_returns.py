@@ -17,30 +17,10 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import (
-    BEGIN_TIMEOUT,
-    FAILURES,
-    MoveAttempt,
-    creation_time,
-    has_stopped,
-    to_attempt,
-)
-from swarmlab.attached_swarm.spec_edits import (
-    BUSY,
-    Json,
-    count_live,
-    differs,
-    find_live,
-    find_repair,
-    has_older_tasks,
-    has_remains,
-    is_running,
-    to_closing_spec,
-    to_owner_service,
-    to_owner_spec,
-    to_return_spec,
-    update_state,
-)
+from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, MoveAttempt, to_attempt
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
+from swarmlab.attached_swarm.spec_edits import Json, differs, to_owner_service, to_owner_spec
+from swarmlab.attached_swarm.temporary_specs import find_repair, to_closing_spec, to_return_spec
 from swarmlab.manager.bystanders import (
     constraints_of,
     find_bystander,
@@ -83,48 +63,46 @@ class ReplicaReturns(Struct):
         self.moves[move.slot] = move
         self.writes_left, self.failed_at = len(self.moves), now
 
-    def next_direct_step(
-        self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant
-    ) -> ReturnStep | None:
+    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
         """Return the `RETURN` for a replica to which the present temporary spec leaves no node.
 
         With the owner's spec in between, Docker would start that replica on the target again.
         """
-        if not any(task.get("Slot") in self.moves and not task.get("NodeID") for task in find_live(tasks)):
+        if not any(task.get("Slot") in self.moves and not task.get("NodeID") for task in reading.live):
             return None
-        step = self.next_step(view, to_owner_service(service), tasks, now)
+        step = self.next_step(view, ServiceReading(to_owner_service(reading.service), reading.tasks), now)
         return step if step and step.nodes else None
 
-    def next_step(self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant) -> ReturnStep | None:
+    def next_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
         """Return the next step of the table above. If there is none, forget the moves."""
         targets = {move.to for move in self.moves.values()}
-        failed = (task for task in tasks if task.get("NodeID") in targets and task["Status"]["State"] in FAILURES)
+        failed = (
+            task for task in reading.tasks if task.get("NodeID") in targets and task["Status"]["State"] in FAILURES
+        )
         self.rival_slots |= {task["Slot"] for task in failed} - self.moves.keys()
         moves = self.moves.values() if self.writes_left + len(self.rival_slots) > 0 else ()
-        if _is_undecided(moves, tasks) and now < api.after(self.failed_at, BEGIN_TIMEOUT):
+        if _is_undecided(moves, reading) and now < api.after(self.failed_at, BEGIN_TIMEOUT):
             return ReturnStep()
-        if spec := next(filter(None, (_find_return(view, move, service, tasks) for move in moves)), None):
-            ends = {node for move in moves for node in (move.to, _find_home(view, move, tasks)) if node}
-            return ReturnStep(spec, to_attempt(spec, tasks, now), tuple(sorted(ends)))
-        if lost := _find_refill(view, moves, service, tasks):
-            return _prepare_rollback(view, lost, service, tasks, now) or ReturnStep(refill=lost)
+        if spec := next(filter(None, (_find_return(view, move, reading) for move in moves)), None):
+            ends = {node for move in moves for node in (move.to, _find_home(view, move, reading)) if node}
+            return ReturnStep(spec, to_attempt(spec, reading, now), tuple(sorted(ends)))
+        if lost := _find_refill(view, moves, reading):
+            return _prepare_rollback(view, lost, reading, now) or ReturnStep(refill=lost)
         self.moves.clear()
         self.rival_slots.clear()
         return None
 
 
-def _prepare_rollback(
-    view: Snapshot, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
-) -> ReturnStep | None:
+def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
     """Return the write that gives the service the right spec for rollbacks; None if it has that."""
-    spec, before, count = service["Spec"], service.get("PreviousSpec") or {}, count_live(tasks)
-    closed = tuple(sorted(node for node in _find_barred(view, move) if node != move.to and not count[node]))
+    spec, before = reading.spec, reading.previous_spec or {}
+    closed = tuple(sorted(node for node in _find_barred(view, move) if node != move.to and not reading.count_on(node)))
     if not closed or spec["TaskTemplate"].get("Placement") is None:
-        return ReturnStep(find_repair(service) or spec) if has_remains(service) or before != spec else None
-    closing = to_closing_spec(service, closed, START_FIRST)
+        return ReturnStep(find_repair(reading) or spec) if reading.has_remains or before != spec else None
+    closing = to_closing_spec(reading, closed, START_FIRST)
     if before.get("TaskTemplate") == closing["TaskTemplate"] and to_owner_spec(before) == spec:
         return None
-    attempt = to_attempt(closing, tasks, now)
+    attempt = to_attempt(closing, reading, now)
     attempt.end(now)  # The owner's spec returns at once, which makes this the one for rollbacks.
     return ReturnStep(closing, attempt)
 
@@ -140,64 +118,64 @@ def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
     return [node.id for node in view.nodes() if api.node_takes_tasks(node)]
 
 
-def _is_undecided(moves: Collection[Move], tasks: Sequence[Json]) -> bool:
+def _is_undecided(moves: Collection[Move], reading: ServiceReading) -> bool:
     """Return whether SwarmKit has yet to decide if the replica of one of these moves restarts, or on which node."""
     slots = {move.slot for move in moves}
     return any(
         (task["DesiredState"] == "running" and has_stopped(task))
         or not (task.get("NodeID") or task["Status"].get("Err"))
-        for task in find_live(tasks)
+        for task in reading.live
         if task.get("Slot") in slots
     )
 
 
-def _find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
+def _find_return(view: Snapshot, move: Move, reading: ServiceReading) -> Json | None:
     """Return the spec that brings the replica of this move back; None if it needs none, or none does that."""
-    slot = [task for task in tasks if task.get("Slot") == move.slot]
+    slot = [task for task in reading.tasks if task.get("Slot") == move.slot]
     # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
     strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
-    if _is_deployed(move, service, slot):
+    if _is_deployed(move, reading, slot):
         return None  # A return would take the place of the owner's update, and of its rollback.
     # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
     is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
-    home = _find_home(view, move, tasks)
-    can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
+    home = _find_home(view, move, reading)
+    can_write = reading.placement is not None
     if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
-        return to_return_spec(service, tasks, find_open_nodes(view), strays[0], home)
+        return to_return_spec(reading, find_open_nodes(view), strays[0], home)
     return None
 
 
-def _is_deployed(move: Move, service: Json, slot: Sequence[Json]) -> bool:
+def _is_deployed(move: Move, reading: ServiceReading, slot: Sequence[Json]) -> bool:
     """Return whether the service has another version than the moved task, or is being rolled back.
 
     If Docker has deleted that task, the last two tasks of its slot stand for it.
     """
     moved = [task for task in slot if task["ID"] == move.task] or sorted(slot, key=creation_time)[-2:]
-    is_rolled_back = update_state(service) in ("rollback_started", "rollback_paused")
-    return is_rolled_back or any(differs(service["Spec"]["TaskTemplate"], task["Spec"]) for task in moved)
+    is_rolled_back = reading.update_state in ("rollback_started", "rollback_paused")
+    return is_rolled_back or any(differs(reading.spec["TaskTemplate"], task["Spec"]) for task in moved)
 
 
-def _find_home(view: Snapshot, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
+def _find_home(view: Snapshot, move: Move, reading: ServiceReading) -> api.NodeId | None:
     """Return the node for the replica of a failed move: its source, or else one with the fewest of the service."""
-    service, count = view.service(move.service), count_live(tasks)
+    service = view.service(move.service)
     if service is None or find_misplaced_sibling(view, service, move.to):
         return None
     barred = _find_barred(view, move)
     for node in sorted(
-        _find_fitting(view, service), key=lambda node: (node.id != move.source, count[node.id], node.id)
+        _find_fitting(view, service), key=lambda node: (node.id != move.source, reading.count_on(node.id), node.id)
     ):
         if node.id not in barred and not _is_disturbed(view, service, node):
             return node.id
     return None
 
 
-def _find_refill(view: Snapshot, moves: Collection[Move], service: Json, tasks: Sequence[Json]) -> Move | None:
+def _find_refill(view: Snapshot, moves: Collection[Move], reading: ServiceReading) -> Move | None:
     """Return one of these moves whose replica is given up, if a rollback starts only theirs and stops no task."""
-    owners, filled = view.service(service["ID"]), {task.get("Slot") for task in find_live(tasks)}
+    owners, filled = view.service(reading.id), {task.get("Slot") for task in reading.live}
     lost = [move for move in moves if move.slot not in filled]
-    if owners is None or not lost or len(filled) + len(lost) != service["Spec"]["Mode"]["Replicated"]["Replicas"]:
+    if owners is None or not lost or len(filled) + len(lost) != reading.replicas:
         return None
-    if update_state(service) in BUSY or has_older_tasks(service, tasks):
+    if reading.is_updating or reading.has_older_tasks:
         return None
     target = lost[0].to
     others = [node for node in _find_fitting(view, owners) if node.id != target]

@@ -3,7 +3,7 @@
 SwarmKit chooses the task and the node, so a report says what the tasks show, not what was requested.
 """
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping
 from enum import Enum, auto
 
 from msgspec import Struct, field
@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
 from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
-from swarmlab.attached_swarm.move_attempt import FAILURES, NOTHING_REPLACED, MoveAttempt, TaskEviction, has_stopped
+from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, has_stopped, is_running
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
-from swarmlab.attached_swarm.spec_edits import Json, find_live, has_remains, is_running
+from swarmlab.attached_swarm.spec_edits import Json
 from swarmlab.component import Effect, PostEvent, Record
 from swarmlab.docker_json import TaskReader
 from swarmlab.manager.moves import (
@@ -69,12 +70,12 @@ class ProbeResult(Struct):
             self.version = None
         self.is_repeating = False
 
-    def on_read(self, service: Json) -> None:
+    def on_read(self, reading: ServiceReading) -> None:
         """Forget the result after a write by others. While a move has remains, a new version is Docker's report."""
-        is_written = self.version not in (None, service["Version"]["Index"]) and not has_remains(service)
+        is_written = self.version not in (None, reading.version) and not reading.has_remains
         if is_written and self.has_passed and self.probes_left:
             self.has_passed, self.probes_left = False, self.probes_left - 1
-        self.version = service["Version"]["Index"]
+        self.version = reading.version
 
 
 class ServiceMove(Struct):
@@ -137,9 +138,9 @@ class ServiceMove(Struct):
         return not (is_moving or self.returns.moves or self.repetition.reverted or self.repetition.due)
 
 
-def has_held(view: Snapshot, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
+def has_held(view: Snapshot, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> bool:
     """Return whether the first task of a copied update has run for the monitor, or was awaited for too long."""
-    first, owners = find_first_updated(service, tasks), view.service(moving.id)
+    first, owners = find_first_updated(reading), view.service(moving.id)
     moving.updated_since = (moving.updated_since or now) if first is not None and is_running(first) else None
     if first is None or owners is None or moving.attempt is None:
         return False
@@ -148,9 +149,9 @@ def has_held(view: Snapshot, moving: ServiceMove, service: Json, tasks: Sequence
     return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
 
 
-def is_old_task_stopping(view: Snapshot, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:
+def is_old_task_stopping(view: Snapshot, attempt: MoveAttempt, reading: ServiceReading) -> bool:
     """Return whether the old task is to stop and may still run, and its node will report the end."""
-    old = next((task for task in tasks if task["ID"] == attempt.old), None)
+    old = next((task for task in reading.tasks if task["ID"] == attempt.old), None)
     if old is None or find_live([old]) or has_stopped(old):
         return False
     node = view.node(api.NodeId(old.get("NodeID") or ""))
@@ -158,23 +159,23 @@ def is_old_task_stopping(view: Snapshot, attempt: MoveAttempt, tasks: Sequence[J
 
 
 def report_unwatched_stops(
-    view: Snapshot, moving: ServiceMove, spec: Json | None, tasks: Sequence[Json]
+    view: Snapshot, moving: ServiceMove, spec: Json | None, reading: ServiceReading
 ) -> Iterator[Effect]:
     """Report what the move with this spec has stopped, if another instance has made it."""
     if not moving.has_written and not load_state(view).halted:
-        for task in side_effects.find_unwatched_stops(view, spec, tasks):
+        for task in side_effects.find_unwatched_stops(view, spec, reading):
             yield from report_stop(view, task, side_effects.NODE_WRITTEN)
 
 
 def report_further_stops(
-    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant
+    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, reading: ServiceReading, now: api.Instant
 ) -> Iterator[Effect]:
     """Report the tasks of `find_further_stops`.
 
     Their replicas count as moved, so they return if they fail on their new node.
     """
     service = view.service(moving.id)
-    for old in TaskReader()(side_effects.find_further_stops(attempt, tasks), {moving.id: service} if service else {}):
+    for old in TaskReader()(side_effects.find_further_stops(attempt, reading), {moving.id: service} if service else {}):
         yield from report_stop(view, old, side_effects.TEMPORARY_SPEC)
         placed = [task for task in view.tasks_of(moving.id) if task.slot == old.slot and task.node_id]
         new = newest_task(placed)
@@ -185,13 +186,13 @@ def report_further_stops(
                 moving.returns.add(move, now)
 
 
-def report_detours(view: Snapshot, moving: ServiceMove, tasks: Sequence[Json]) -> Iterator[Effect]:
+def report_detours(view: Snapshot, moving: ServiceMove, reading: ServiceReading) -> Iterator[Effect]:
     """Report the replicas that start on a third node because they never reached their target.
 
     They count as moved, so they return if they fail there.
     """
     for move in moving.returns.moves.values():
-        slot = [task for task in tasks if task.get("Slot") == move.slot and task.get("NodeID")]
+        slot = [task for task in reading.tasks if task.get("Slot") == move.slot and task.get("NodeID")]
         if any(task["NodeID"] == move.to and task["Status"]["State"] in FAILURES for task in slot):
             continue
         for task in find_live(slot):
@@ -216,20 +217,23 @@ def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> I
 
 
 def report_end(
-    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant
+    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, reading: ServiceReading, now: api.Instant
 ) -> Iterator[Effect]:
     """Report what has happened, and clear the request. A move that was given up too late has happened."""
     move, had_target = moving.request, attempt.target
     assert move is not None, "the attempt is that of the request"
-    attempt.take_new(tasks)
+    attempt.take_new(reading)
     if attempt.new and (not had_target or attempt.target != had_target):
         yield from report_begin(view, moving, attempt)
     why, scope = attempt.why, attempt.scope
-    is_wanted = any(task.get("Slot") == attempt.slot and task["DesiredState"] != "remove" for task in tasks)
-    if attempt.has_arrived(tasks) and attempt.target != move.source:
+    is_wanted = any(task.get("Slot") == attempt.slot and task["DesiredState"] != "remove" for task in reading.tasks)
+    if attempt.has_arrived(reading) and attempt.target != move.source:
         why, scope = None, ""
     elif (
-        why is not None and attempt.old and is_wanted and not any(is_running(task) for task in _of_slot(attempt, tasks))
+        why is not None
+        and attempt.old
+        and is_wanted
+        and not any(is_running(task) for task in _of_slot(attempt, reading))
     ):
         why = api.Reason(why.code, "{}; the replica is missing until it has started again", (why,))
     if moving.side_effect:
@@ -309,5 +313,5 @@ def _to_actual(move: Move, attempt: MoveAttempt) -> Move:
     return replace(move, task=attempt.old or move.task, slot=attempt.slot or move.slot, to=attempt.target or move.to)
 
 
-def _of_slot(attempt: MoveAttempt, tasks: Sequence[Json]) -> list[Json]:
-    return [task for task in find_live(tasks) if task.get("Slot") == attempt.slot]
+def _of_slot(attempt: MoveAttempt, reading: ServiceReading) -> list[Json]:
+    return [task for task in reading.live if task.get("Slot") == attempt.slot]

@@ -6,18 +6,10 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import FAILURES, MoveAttempt, TaskEviction, creation_time
+from swarmlab.attached_swarm.move_attempt import MoveAttempt, TaskEviction
 from swarmlab.attached_swarm.node_marks import SOURCE
-from swarmlab.attached_swarm.spec_edits import (
-    EVICT,
-    EXCLUDED,
-    Json,
-    differs,
-    find_live,
-    is_running,
-    read_label,
-    update_state,
-)
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, is_running
+from swarmlab.attached_swarm.spec_edits import EVICT, EXCLUDED, Json, differs, read_label
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST
@@ -73,31 +65,33 @@ def may_follow_node_write(change: api.Change, view: Snapshot) -> bool:
     return old.status.state != api.TaskState.REJECTED and _is_stopped_by_check(task, view)
 
 
-def find_move_nodes(spec: Json | None, tasks: Sequence[Json]) -> set[api.NodeId]:
+def find_move_nodes(spec: Json | None, reading: ServiceReading) -> set[api.NodeId]:
     """Return the source and the target of the move that has this temporary spec; none for any other spec."""
     parts = read_label(spec or {})
     if spec is None or parts is None:
         return set()
     return {
-        api.NodeId(node) for node in (parts.source, *(task.get("NodeID") for task in _created_for(spec, tasks))) if node
+        api.NodeId(node)
+        for node in (parts.source, *(task.get("NodeID") for task in _created_for(spec, reading.tasks)))
+        if node
     }
 
 
-def find_unwatched_stops(view: Snapshot, spec: Json | None, tasks: Sequence[Json]) -> Iterator[api.Task]:
+def find_unwatched_stops(view: Snapshot, spec: Json | None, reading: ServiceReading) -> Iterator[api.Task]:
     """Yield the tasks that a check of their node has stopped during the move that has this temporary spec.
 
     The instance that made the move may have been killed before it saw them. All times are those of Docker's leader.
     """
-    new = (view.task(task["ID"]) for task in _created_for(spec, tasks)) if spec is not None else ()
+    new = (view.task(task["ID"]) for task in _created_for(spec, reading.tasks)) if spec is not None else ()
     begins = [created_at(task) for task in new if task is not None]
-    for node in sorted(find_move_nodes(spec, tasks)):
+    for node in sorted(find_move_nodes(spec, reading)):
         for task in view.tasks_on(node):
             is_during = any(0 <= (task.meta.updated_at or 0) - at <= MOVE_TIMEOUT for at in begins)
             if is_during and _is_stopped_by_check(task, view):
                 yield task
 
 
-def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[Json]:
+def find_further_stops(attempt: MoveAttempt, reading: ServiceReading) -> Iterator[Json]:
     """Yield the tasks of a marked source that a move has replaced after its first one, as they were last read.
 
     A new leader replaces one more if it still finds the mark.
@@ -107,7 +101,7 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[
     parts = read_label(attempt.written)
     if parts is None or parts.constraint.startswith(EXCLUDED):
         return
-    known, live = [*attempt.known_tasks.values()], {task["ID"] for task in find_live(tasks)}
+    known, live = [*attempt.known_tasks.values()], reading.live_ids
     created = sorted(_created_for(attempt.written, known), key=creation_time)
     pairs = ((_find_predecessor(new, known), new) for new in created if not _replaces_other_version(new, known))
     on_source = ((old, new) for old, new in pairs if old and old not in created and old.get("NodeID") == attempt.source)
@@ -133,19 +127,19 @@ def _is_stopped_by_check(task: api.Task, view: Snapshot) -> bool:
     return is_global and is_stopped and api.hosts_tasks(view.node(task.node_id))
 
 
-def is_cut_short(view: Snapshot, service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
+def is_cut_short(view: Snapshot, reading: ServiceReading, attempt: MoveAttempt | None) -> bool:
     """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
-    if isinstance(attempt, TaskEviction) and attempt.is_cut_short(tasks):
+    if isinstance(attempt, TaskEviction) and attempt.is_cut_short(reading):
         return attempt.old not in attempt.lost_tasks
-    parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
-    if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
+    parts, placement = reading.parts, reading.placement
+    if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or not reading.is_rollback:
         return False
-    live = find_live(tasks)
+    live = reading.live
     moved = [task for task in live if task["Spec"].get("Placement") == placement]
     starting = {task.get("Slot") for task in moved}
-    starting -= {task.get("Slot") for task in moved if _replaces_other_version(task, tasks)}
+    starting -= {task.get("Slot") for task in moved if _replaces_other_version(task, reading.tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
-    has_left = any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
+    has_left = any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in reading.tasks)
     return has_left and api.hosts_tasks(view.node(parts.source))
 
 

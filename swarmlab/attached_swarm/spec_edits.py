@@ -1,14 +1,6 @@
-"""The temporary specs that make a stock Docker Swarm move one task, and that undo this. Pure functions on its JSON.
+"""Adds the temporary parts of a move to a service's spec, and removes them. Pure functions on Docker's JSON.
 
-If only the placement of a service changes, SwarmKit replaces the tasks whose nodes do not fit the new constraints. A
-temporary spec has updates of one task at a time and a delay of a day, so one task is replaced; SwarmKit chooses which.
-Its label has what to restore, so any later run can do that. There are three kinds:
-
-| kind | tasks that no longer fit | where a new task can go |
-|---|---|---|
-| `EVICT` | those on the source; see `node_marks` | the target, and nodes with as few tasks of the service |
-| `RETURN` | those of failed moves, on a node where none runs | the former node, and those with as few |
-| `PROBE` | none, unless the service's registry login has changed since their start | nowhere |
+A label of the spec has what to restore, so any later run can do that. `temporary_specs` chooses the parts.
 
 All JSON is used as it was read. Read and write it with the Engine's own API version: an older one drops newer fields,
 and each field that changes restarts all tasks.
@@ -16,15 +8,13 @@ and each field that changes restarts all tasks.
 
 import copy
 import hashlib
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections import Counter
 from typing import Any
 
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.node_marks import SOURCE
-from swarmlab.manager.moves import START_FIRST, STOP_FIRST
+from swarmlab.manager.moves import START_FIRST
 
 Json = dict[str, Any]
 
@@ -42,8 +32,7 @@ DELAY_NS = 24 * api.HOUR
 MOVE_UPDATE: Json = {"Parallelism": 1, "Delay": DELAY_NS, "FailureAction": "continue"}
 #: Docker's settings of updates, and of rollbacks, for services without any.
 DEFAULT_UPDATE: Json = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5 * api.SECOND, "Order": "stop-first"}
-#: A write would resume a paused update, and restart the others without their failure action.
-BUSY = frozenset({"updating", "paused", "rollback_started", "rollback_paused"})
+
 
 #: Fields that do not count when a task is compared with its service. Docker shows the runtime of services only.
 _IGNORED: Json = {"Placement": None, "Runtime": None}
@@ -107,127 +96,8 @@ class TemporaryParts(api.Value, frozen=True):
 # --- temporary specs
 
 
-def to_evict_spec(
-    service: Json, tasks: Sequence[Json], nodes: Iterable[str], way: tuple[str, str], order: str, mark: str
-) -> Json:
-    """Return the spec that makes SwarmKit replace one task on the node with this mark.
-
-    Args:
-        service: The service.
-        tasks: All of its tasks.
-        nodes: Those that take tasks.
-        way: Source and target.
-        order: Start-first or stop-first.
-        mark: That of the source; empty: its id is excluded instead, for the whole move.
-    """
-    source, target = way
-    constraint = f"node.labels.{SOURCE}!={mark}" if mark else f"{EXCLUDED}{source}"
-    return _to_temporary(
-        service, tasks, nodes, target, TemporaryParts(constraint, 0, (0, 0), None, order, EVICT, source)
-    )
-
-
-def to_return_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], stray: Json, home: str) -> Json | None:
-    """Return the spec that makes SwarmKit replace a task that does not run by one on `home`.
-
-    For a moment, it excludes the node of that task. Return None if another task of the service is there,
-    unless that waits for its restart.
-    """
-    node = stray.get("NodeID") or ""
-    others = [task for task in find_live(tasks) if node and task.get("NodeID") == node and task["ID"] != stray["ID"]]
-    if node == home or has_older_tasks(service, tasks) or any(task["DesiredState"] == "running" for task in others):
-        return None
-    order = START_FIRST if doubled_slots(tasks) else STOP_FIRST
-    parts = TemporaryParts(f"{EXCLUDED}{node}" if node else "", 0, (0, 0), None, order, RETURN, node)
-    return _to_temporary(service, tasks, (each for each in nodes if each != node), home, parts)
-
-
-def to_probe_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str]) -> Json:
-    """Return a spec that all tasks fit, and that leaves no node to a new one. So no task can stop because of it.
-
-    SwarmKit spares a task if only its placement differs, or only its login, but not if both do. Docker's API does not
-    show logins. If a new task appears for this spec, any other placement would replace a task on any node.
-    """
-    return _to_temporary(service, tasks, nodes, "", TemporaryParts("", 0, (0, 0), None, START_FIRST, PROBE))
-
-
-def to_next_probe_spec(service: Json) -> Json:
-    """Return the present probe with a new label, so that SwarmKit tests a task that it has not yet replaced."""
-    parts = read_label(service["Spec"])
-    assert parts is not None, "the service has a probe"
-    return _with_parts(to_owner_service(service), parts)
-
-
-def to_parked_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], update: Json) -> Json:
-    """Return the spec of an update with the parts of a probe, so that Docker stores it and cannot carry it out."""
-    good = to_owner_spec(service["Spec"])
-    digests = to_digest(good["TaskTemplate"]), to_placement_digest(good)
-    parts = TemporaryParts("", 0, (0, 0), None, START_FIRST, PROBE, digest=digests[0], placement_digest=digests[1])
-    return with_repeat_label(_to_temporary({**service, "Spec": update}, tasks, nodes, "", parts), to_digest(good))
-
-
-def to_closing_spec(service: Json, closed: tuple[str, ...], order: str) -> Json:
-    """Return a spec of the kind `RETURN` that only excludes these nodes, which have no task of the service."""
-    most = service["Spec"]["TaskTemplate"]["Placement"].get("MaxReplicas") or 0
-    return _with_parts(service, TemporaryParts("", 0, (most, most), None, order, RETURN, closed=closed))
-
-
-def needs_probe(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether one of several tasks may have an earlier login. One with another placement cannot."""
-    placement, live = service["Spec"]["TaskTemplate"].get("Placement"), find_live(tasks)
-    # A rollback that Docker makes by itself deletes the previous spec.
-    was_written = service.get("PreviousSpec") is not None or update_state(service).startswith("rollback")
-    return was_written and len(live) > 1 and any(task["Spec"].get("Placement") == placement for task in live)
-
-
-def find_undo(service: Json, tasks: Sequence[Json]) -> Json | None:
-    """Return a spec that makes SwarmKit stop the new task of a move, and keep the old one; None if none does."""
-    parts = read_label(service["Spec"])
-    owners = {**service, "Spec": to_owner_spec(service["Spec"])}
-    for slot in doubled_slots(tasks):
-        old = next(filter(is_running, slot), None)
-        for task in slot:
-            if (
-                old is not None
-                and not is_running(task)
-                and parts
-                and task.get("NodeID") not in (None, "", parts.source)
-            ):
-                return to_return_spec(owners, tasks, (), task, old["NodeID"])
-    return None
-
-
-def find_release(service: Json, tasks: Sequence[Json]) -> Json | None:
-    """Return a spec that replaces one of several tasks to which a temporary placement leaves no node, or None.
-
-    They are new replicas or restarts. With the owner's spec, each would wait until the one before it runs.
-    """
-    spec = to_owner_spec(service["Spec"])
-    placement = spec["TaskTemplate"].get("Placement")
-    stuck = [task for task in find_live(tasks) if not task.get("NodeID") and task["Spec"].get("Placement") != placement]
-    if placement is None or len(stuck) < 2 or has_older_tasks(service, tasks):
-        return None
-    # An update may copy this order. With start-first, one write adds the new task, and the next removes the stuck one.
-    return to_closing_spec({**service, "Spec": spec}, (), (spec.get("UpdateConfig") or {}).get("Order") or STOP_FIRST)
-
-
-def _to_temporary(
-    service: Json, tasks: Sequence[Json], nodes: Iterable[str], target: str, parts: TemporaryParts
-) -> Json:
-    """Return the spec with these parts, and with those that close other nodes than `target`.
-
-    Constraints close the nodes without a task of the service. Those with one must fit, or it would be replaced:
-    `MaxReplicas` closes them if they have more tasks than the target.
-    """
-    most, count = service["Spec"]["TaskTemplate"]["Placement"].get("MaxReplicas") or 0, count_live(tasks)
-    there = count[target] + 1 if target else 1
-    closed = tuple(sorted(node for node in nodes if node != target and not count[node]))
-    return _with_parts(
-        service, msgspec.structs.replace(parts, max_replicas=(min(most or there, there), most), closed=closed)
-    )
-
-
-def _with_parts(service: Json, parts: TemporaryParts) -> Json:
+def with_parts(service: Json, parts: TemporaryParts) -> Json:
+    """Return the spec of the service with these parts, and with the label that has what they replace."""
     spec: Json = copy.deepcopy(service["Spec"])
     placement = spec["TaskTemplate"]["Placement"]
     parts = msgspec.structs.replace(
@@ -333,68 +203,6 @@ def to_owner_service(service: Json) -> Json:
     return owners if find_label(service["Spec"]) is None else {**owners, "UpdateStatus": None}
 
 
-def find_repair(service: Json) -> Json | None:
-    """Return the next spec to write in order to remove what a move left; None if there is nothing to write now.
-
-    The owner's spec is written twice. Otherwise, `docker service rollback` would restore the temporary one. The second
-    write waits for the end of an update: it would disable the update's failure action.
-    """
-    if find_label(service["Spec"]) is not None:
-        return to_owner_spec(service["Spec"])
-    if not has_remains(service) or update_state(service) in BUSY:
-        return None
-    return to_owner_spec(service["Spec"])
-
-
-def is_restored(service: Json) -> bool:
-    """Return whether the last write has replaced a temporary spec by the one before the move.
-
-    If a task has to be replaced or dropped, Docker makes an update of that write, with the owner's settings.
-    """
-    spec, parts = service["Spec"], read_label(service.get("PreviousSpec") or {})
-    if parts is None or spec != to_owner_spec(service["PreviousSpec"]):
-        return False
-    return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
-
-
-def may_roll_back_to_probe(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether the spec after a probe starts a replica. If that fails, Docker may bring the probe back."""
-    parts, live = read_label(service.get("PreviousSpec") or {}), find_live(tasks)
-    if parts is None or parts.kind == EVICT or not is_restored(service):
-        return False
-    if (service["Spec"].get("UpdateConfig") or {}).get("FailureAction") != "rollback":
-        return False
-    starting = {task.get("Slot") for task in live} - {task.get("Slot") for task in live if is_running(task)}
-    return bool(starting) and update_state(service) in ("", "updating")
-
-
-def is_restore_paused(service: Json, tasks: Sequence[Json], *, is_own: bool) -> bool:
-    """Return whether a paused update only restores the spec before a move, so that a write may resume it.
-
-    `is_own`: this instance has made the write that restores it.
-    """
-    if update_state(service) != "paused" or not is_restored(service):
-        return False
-    # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
-    running, placement = filter(is_running, find_live(tasks)), service["Spec"]["TaskTemplate"].get("Placement")
-    is_same = is_own or all(task["Spec"].get("Placement") == placement for task in running)
-    return is_same and not has_older_tasks(service, tasks) and is_safe_to_restore(service, tasks)
-
-
-def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether no running task stops for one that does not run, if the spec is restored now.
-
-    SwarmKit keeps one task of each slot. It takes those with a node and the current spec; among them the first one, by
-    id, that is to run. A task that waits for its start may get it at any moment.
-    """
-    template = service["Spec"]["TaskTemplate"]
-    for slot in doubled_slots(tasks):
-        kept = next((task for task in slot if task.get("NodeID") and not differs(template, task["Spec"])), None)
-        if kept is not None and not is_running(kept) and any(map(is_running, slot)):
-            return False
-    return True
-
-
 def _restore_setting(now: Json | None, name: str, parts: TemporaryParts) -> Json | None:
     """Return the owner's value of a setting: that before the move, with the fields that were changed since."""
     if now is None:
@@ -407,28 +215,7 @@ def _restore_setting(now: Json | None, name: str, parts: TemporaryParts) -> Json
     return {key: item for key, item in {**(before or DEFAULT_UPDATE), **changed}.items() if item is not None}
 
 
-# --- facts of services and tasks
-
-
-def has_owner_update(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether the owner has updated the service during a move, or has changed how SwarmKit updates it."""
-    update, parts = service["Spec"].get("UpdateConfig") or {}, read_label(service["Spec"])
-    temporary = parts.temporary_settings["UpdateConfig"] if parts is not None else {}
-    return any(update.get(key) != value for key, value in temporary.items()) or has_older_tasks(service, tasks)
-
-
-def find_excluded(spec: Json, tasks: Sequence[Json]) -> api.NodeId:
-    """Return the node whose id the temporary spec excludes, while a write of it would stop a task; else an empty id."""
-    parts = read_label(spec)
-    is_excluded = parts is not None and parts.constraint.startswith(EXCLUDED)
-    if parts is not None and is_excluded and (parts.kind == EARLIER or count_live(tasks)[parts.source]):
-        return parts.source
-    return api.NodeId("")
-
-
-def has_older_tasks(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether a task has an older spec than the service, apart from its placement."""
-    return any(differs(service["Spec"]["TaskTemplate"], task["Spec"]) for task in find_live(tasks))
+# --- comparisons
 
 
 def differs(template: Json, spec: Json) -> bool:
@@ -444,31 +231,3 @@ def to_digest(template: Json) -> str:
 def to_placement_digest(spec: Json) -> str:
     """Return the same for the other fields of a service that replace tasks: its placement and its ports."""
     return to_digest({"placement": spec["TaskTemplate"].get("Placement"), "ports": spec.get("EndpointSpec")})
-
-
-def update_state(service: Json) -> str:
-    """Return the state of the service's last update; empty if it had none since the last write."""
-    return (service.get("UpdateStatus") or {}).get("State") or ""
-
-
-def find_live(tasks: Sequence[Json]) -> list[Json]:
-    """Return the tasks that run or are to run, by id."""
-    return sorted((task for task in tasks if task["DesiredState"] in ("ready", "running")), key=lambda task: task["ID"])
-
-
-def count_live(tasks: Sequence[Json]) -> Counter[str]:
-    """Return {node: its tasks that run or are to run}."""
-    return Counter(task.get("NodeID") or "" for task in find_live(tasks))
-
-
-def doubled_slots(tasks: Sequence[Json]) -> list[list[Json]]:
-    """Return the live tasks of the slots that have several, by id."""
-    slots = defaultdict(list)
-    for task in find_live(tasks):
-        slots[task.get("Slot")].append(task)
-    return [slot for slot in slots.values() if len(slot) > 1]
-
-
-def is_running(task: Json) -> bool:
-    """Return whether the task runs, even if it is to stop."""
-    return bool(task["Status"]["State"] == "running")

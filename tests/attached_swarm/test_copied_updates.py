@@ -8,6 +8,7 @@ from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm.copied_updates import find_repeat, to_reverted_spec
+from swarmlab.attached_swarm.reading import ServiceReading
 from swarmlab.attached_swarm.spec_edits import find_label, has_remains, to_owner_spec
 
 
@@ -40,7 +41,7 @@ def _deploy_during_a_move(swarm: SwarmKitModel, image: str, delay: float = 2) ->
 
 
 def _run_until_reverted(swarm: SwarmKitModel, attached: AttachedHarness) -> None:
-    while find_repeat(swarm.services["shop"]) is None:
+    while find_repeat(ServiceReading(*swarm.read("shop"))) is None:
         attached.run(0.01)
 
 
@@ -241,7 +242,7 @@ def test_a_constraint_that_the_owner_has_corrected_is_not_written_again() -> Non
     AttachedHarness(swarm, {"mode": "auto"}).run(4)
     swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].append("node.labels.dsik==ssd"))
     swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].pop())
-    assert to_reverted_spec(swarm.services["shop"], swarm.tasks_of("shop")) is None
+    assert to_reverted_spec(ServiceReading(*swarm.read("shop"))) is None
 
 
 def test_an_update_that_was_overwritten_after_a_kill_is_reported() -> None:

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.spec_edits import to_evict_spec
+from swarmlab.attached_swarm.reading import ServiceReading
+from swarmlab.attached_swarm.temporary_specs import to_evict_spec
 from swarmlab.manager.moves import load_promise
 from swarmlab.store import ImmediateProposer, Store
 
@@ -72,7 +73,7 @@ def test_remains_of_a_move_are_marked_for_the_mover(place: str) -> None:
     """A process may be killed between the two writes of the owner's spec. A rollback would then repeat the move."""
     swarm = SwarmKitModel("w1", "w2")
     service, tasks = swarm.read(swarm.create("web", 2, 0))
-    service[place] = to_evict_spec(service, tasks, (), ("w1", "w2"), "start-first", "mark")
+    service[place] = to_evict_spec(ServiceReading(service, tasks), (), ("w1", "w2"), "start-first", "mark")
     store = Store(ImmediateProposer(), lambda: swarm.now)
     mirror = SwarmMirror(store, api.HOUR)
     mirror.apply({api.Service: msgspec.json.encode([service])}, swarm.now)

@@ -2,7 +2,6 @@
 
 import copy
 import random
-import re
 from collections.abc import Callable
 
 import pytest
@@ -10,14 +9,12 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm import mover as mover_module
-from swarmlab.attached_swarm import mover_messages, node_marks
 from swarmlab.attached_swarm.copied_updates import find_due_write, find_repeat
 from swarmlab.attached_swarm.move_checks import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
-from swarmlab.attached_swarm.service_move import ServiceMove
-from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_excluded, find_label, has_remains
-from swarmlab.component import Effect, TimerFired
+from swarmlab.attached_swarm.reading import ServiceReading
+from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
+from swarmlab.component import TimerFired
 from swarmlab.manager.moves import ORDER, TASKS_CHANGED
 
 NODES = ("w1", "w2", "w3")
@@ -456,13 +453,12 @@ class _ServiceOwner:
 
     def accept_change_of(self, node: str) -> None:
         """Accept what the manual warns of: a change of an excluded node stops the task that is to leave it."""
-        tasks = self._swarm.tasks_of(self._service)
-        self.fewest -= find_excluded(_spec(self._swarm, self._service), tasks) == node
+        self.fewest -= ServiceReading(*self._swarm.read(self._service)).excluded == node
 
     def _edit(self, change: Callable[[Json], object]) -> None:
         # An update that was taken back is lost if its instance is killed, or if this one changes the same field.
-        service = self._swarm.services[self._service]
-        if find_repeat(service) or find_due_write(service):
+        reading = ServiceReading(*self._swarm.read(self._service))
+        if find_repeat(reading) or find_due_write(reading):
             self.spec = None
         self._swarm.edit(self._service, change)
         if self.spec is not None:
@@ -524,35 +520,3 @@ def test_whatever_happens_no_running_task_is_lost(seed: int) -> None:
         assert not has_remains(service)
         assert service["Spec"]["TaskTemplate"]["Placement"] == placements[name]
         assert owner.spec in (None, service["Spec"])
-
-
-def _read_transitions(text: str) -> set[tuple[str, str]]:
-    """Return the changes of state that the table in the text lists, without those of its row for any state."""
-    transitions, state = set(), ""
-    for first, last in re.findall(r"^\| ?(\S*) \|.*\| `(\w+)` \|$", text, re.MULTILINE):
-        state = first.strip("`") or state
-        transitions.add((state, last))
-    return {(old, new) for old, new in transitions if old not in ("any", new)}
-
-
-def test_the_table_of_the_mover_has_the_transitions_that_happen(monkeypatch: pytest.MonkeyPatch) -> None:
-    transitions = set()
-
-    class WatchedMove(ServiceMove):
-        def __setattr__(self, name: str, value: object) -> None:
-            if name == "state" and value != self.state:
-                transitions.add((self.state.name, value.name))
-            super().__setattr__(name, value)
-
-    monkeypatch.setattr(mover_module, "ServiceMove", WatchedMove)
-    test_a_killed_move_is_finished_or_undone(0)
-    test_nothing_is_written_if_the_source_cannot_be_read()
-    test_after_an_error_the_state_is_read_again(is_written=False)
-    assert transitions == _read_transitions(mover_module.__doc__)
-
-
-def test_the_table_of_writes_has_each_effect_that_is_no_reading() -> None:
-    kinds = [kind for module in (mover_messages, node_marks) for kind in vars(module).values()]
-    effects = {kind.__name__ for kind in kinds if isinstance(kind, type) and Effect in kind.__bases__}
-    listed = set(re.findall(r"^\| `(\w+)` \|", mover_messages.__doc__, re.MULTILINE))
-    assert listed == {name for name in effects if not name.startswith("Read")}

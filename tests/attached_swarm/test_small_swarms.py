@@ -22,10 +22,10 @@ def _nothing(*_, **__) -> None:
     return None
 
 
-def _mark_until_the_end(self, moving, service, tasks, now, follow=mover.SwarmMover._follow):
+def _mark_until_the_end(self, moving, reading, now, follow=mover.SwarmMover._follow):
     """`SwarmMover._follow`, but the source stays marked and paused as long as the move lasts."""
     self._marks.release = _nothing
-    yield from follow(self, moving, service, tasks, now)
+    yield from follow(self, moving, reading, now)
     del self._marks.release
 
 

@@ -10,17 +10,16 @@ from attached_swarm.swarmkit_model import Json, SwarmKitModel
 from swarmlab import api
 from swarmlab.attached_swarm.node_marks import PAUSED, SOURCE, find_mark, to_marked_node, to_owner_node
 from swarmlab.attached_swarm.promises import find_objection, is_removable, make_promise
+from swarmlab.attached_swarm.reading import ServiceReading
 from swarmlab.attached_swarm.spec_edits import (
     DEFAULT_UPDATE,
     MOVE_UPDATE,
     RESTORE,
-    find_repair,
     has_remains,
-    is_safe_to_restore,
-    to_evict_spec,
     to_owner_service,
     to_owner_spec,
 )
+from swarmlab.attached_swarm.temporary_specs import find_repair, to_evict_spec
 from swarmlab.docker_json import format_time
 
 NOW = api.Instant(10 * api.HOUR)
@@ -29,11 +28,15 @@ ADDED = (f"node.labels.{SOURCE}!=mark", "node.id!=w4")
 
 
 def to_move_spec(service: Json, tasks: list[Json], source: str, target: str) -> Json:
-    return to_evict_spec(service, tasks, ("w1", "w2", "w3", "w4"), (source, target), "start-first", "mark")
+    return to_evict_spec(
+        ServiceReading(service, tasks), ("w1", "w2", "w3", "w4"), (source, target), "start-first", "mark"
+    )
 
 
 def _promise(service: Json, tasks: list[Json], now: int = NOW, minutes: int = 60, *, can_remove: bool = False):
-    return make_promise(service, tasks, api.Instant(now), api.Duration(minutes * api.MINUTE), can_remove=can_remove)
+    return make_promise(
+        ServiceReading(service, tasks), api.Instant(now), api.Duration(minutes * api.MINUTE), can_remove=can_remove
+    )
 
 
 def _web(**template: Any) -> tuple[Json, list[Json]]:
@@ -157,7 +160,7 @@ def test_rollbacks_start_first_only_if_two_tasks_may_overlap(
     service, tasks = _web()
     service["Spec"] |= {"UpdateConfig": {"Order": updates}, "RollbackConfig": {"Order": "stop-first"}}
     service["Spec"]["Mode"]["Replicated"]["Replicas"] = replicas
-    spec = to_evict_spec(service, tasks, (), (W1, W3), order, "")
+    spec = to_evict_spec(ServiceReading(service, tasks), (), (W1, W3), order, "")
     assert (spec["RollbackConfig"], to_owner_spec(spec)) == ({"Order": wanted}, service["Spec"])
 
 
@@ -184,13 +187,13 @@ def test_the_final_spec_is_written_twice() -> None:
     """Otherwise `docker service rollback` would restore the temporary one. An update under way is not disturbed."""
     service, _ = _moving()
     owner = service["PreviousSpec"]
-    assert find_repair(service) == owner
+    assert find_repair(ServiceReading(service, ())) == owner
     service |= {"Spec": owner, "PreviousSpec": service["Spec"]}
-    assert find_repair({**service, "UpdateStatus": {"State": "updating"}}) is None
-    assert find_repair(service) == owner
+    assert find_repair(ServiceReading({**service, "UpdateStatus": {"State": "updating"}}, ())) is None
+    assert find_repair(ServiceReading(service, ())) == owner
     assert has_remains(service)
     service |= {"PreviousSpec": owner}
-    assert find_repair(service) is None
+    assert find_repair(ServiceReading(service, ())) is None
     assert not has_remains(service)
 
 
@@ -200,7 +203,7 @@ def test_a_copy_of_the_state_shows_the_owners_spec() -> None:
     shown = to_owner_service(service)
     assert shown["Spec"] == service["PreviousSpec"]
     assert shown["UpdateStatus"] is None
-    assert find_objection(shown, tasks) is None
+    assert find_objection(ServiceReading(shown, tasks)) is None
     idle, _ = _web()
     assert to_owner_service(idle) is idle
 
@@ -242,7 +245,7 @@ def test_objections(change: Callable[[Json], None], reason: str) -> None:
     """Each of these services could be harmed by a write."""
     service, tasks = _web()
     change(service)
-    assert reason in str(find_objection(service, tasks))
+    assert reason in str(find_objection(ServiceReading(service, tasks)))
 
 
 @pytest.mark.parametrize(
@@ -260,7 +263,7 @@ def test_only_tasks_that_stop_first_and_share_nothing_are_removed(container: Jso
     assert not is_removable(service["Spec"])
     service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "stop-first"
     assert is_removable(service["Spec"]) == removable
-    assert find_objection(service, tasks) is None
+    assert find_objection(ServiceReading(service, tasks)) is None
     before = copy.deepcopy(service["Spec"])
     before["TaskTemplate"]["ContainerSpec"]["Image"] = "v1"
     deployed = {**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}
@@ -308,8 +311,8 @@ def test_the_spec_is_restored_while_swarmkit_keeps_the_running_task(new: Json, s
     """Of two tasks of a slot, it keeps the first one by id that has a node and is to run."""
     service, tasks = _moving()
     second = {**tasks[0], **new}
-    assert is_safe_to_restore(service, [*tasks, second]) is safe
-    assert is_safe_to_restore(service, tasks)
+    assert ServiceReading(service, [*tasks, second]).is_safe_to_restore is safe
+    assert ServiceReading(service, tasks).is_safe_to_restore
 
 
 @pytest.mark.parametrize("availability", ["active", "pause", "drain"])
