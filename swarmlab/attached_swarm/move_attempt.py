@@ -11,40 +11,85 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 | `ReplicaReturn` | the spec `RETURN` | a new task has a node, or none is needed; it never reports a failure |
 | `SlotRefill` | a rollback; see `replica_returns` | that is over, and each replica has a node; it never fails |
 
-Each attempt has a timeout, so it ends as long as the service can be read. `to_attempt` needs only the temporary spec
-and the tasks, so any instance can follow a write of another one.
+The last three are in `login_probe` and `replica_returns`. Each attempt has a timeout, so it ends as long as the service
+can be read. It then names its successor, or the owner's spec returns (`repair`) and it concludes.
 """
 
+# ruff: noqa: ARG002  (the defaults of `MoveAttempt` take what its subclasses need)
+
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable
+from typing import ClassVar, Protocol
 
 from swarmlab import api
 from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.spec_edits import PROBE, RETURN, Json, differs, find_label, read_label, to_digest
+from swarmlab.attached_swarm.spec_edits import Json, differs, find_label, read_label, to_digest
+from swarmlab.manager.bystanders import find_changed_overlay
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
 from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
 
 #: SwarmKit needs less to begin a move, and to find a node if there is one.
 BEGIN_TIMEOUT = api.Duration(10 * api.SECOND)
-#: SwarmKit needs far less to create a task after a write.
-PROBE_TIME = api.SECOND
+
 
 UPDATED = api.Reason("update", "the service was updated meanwhile")
 NOTHING_REPLACED = api.Reason("other", "Docker's managers replaced no task")
-RENEWED_LOGIN = api.Reason(
-    "policy",
-    "its registry login was renewed after its tasks started, so Docker would replace tasks on any node; they can move "
-    "after its next deployment, or after 'docker service update --force SERVICE'",
-)
 _SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
+
+
+class Write(api.Value, frozen=True, gc=True):
+    """Write this spec, or roll back to one with the same tasks. An `attempt` takes the place of the present one."""
+
+    spec: Json
+    attempt: "MoveAttempt | None" = None
+    rolls_back: bool = False
+
+
+class Wait(api.Value, frozen=True):
+    """Read the service again: the longer the wait has lasted, the later. None: it may never end, so read rarely."""
+
+    since: api.Instant | None
+
+
+class MarkTarget(api.Value, frozen=True, gc=True):
+    """Mark the target of this failed move, so that its replica starts elsewhere."""
+
+    move: Move
+
+
+#: What a rule wants done with a service. Only the mover carries it out.
+Step = Write | Wait | MarkTarget
+
+
+class PendingReturns(Protocol):
+    """What an attempt needs of the `ReplicaReturns` of its service."""
+
+    moves: dict[int, Move]
+    writes_left: int
+
+    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None: ...
 
 
 class MoveAttempt(ABC):
     """What follows a write. `label` is that of the temporary spec; None: there is no such spec."""
 
+    #: Its purpose is to take a running task from `source`.
+    is_move: ClassVar[bool] = False
+
     def __init__(self, label: str | None, order: str, reading: ServiceReading, now: api.Instant) -> None:
         self.label = label
         self.order = order
         self.begun_at = now
+        self.source = api.NodeId("")
+        #: It serves the request of this instance; not a return, or the move of another instance.
+        self.is_requested = False
+        #: The error of its write, until a reading shows whether that has happened.
+        self.write_error = ""
+        #: The nodes that Docker writes meanwhile, because an overlay network arrives or leaves; and whether their last
+        #: reading was requested.
+        self.overlay_nodes: tuple[api.NodeId, ...] = ()
+        self._is_checking = False
         #: The last reading, and since when there has been no long gap between two.
         self._read_at = self._read_since = now
         #: The task that SwarmKit replaces, the new one, and their slot; empty before that.
@@ -66,14 +111,44 @@ class MoveAttempt(ABC):
     def follow(self, reading: ServiceReading, now: api.Instant) -> None:
         """Find the new task, and end the attempt if it has succeeded or has to be given up."""
 
+    def find_successor(
+        self, view: Snapshot, reading: ServiceReading, returns: PendingReturns, now: api.Instant
+    ) -> Write | None:
+        """Return the write that follows the end of this attempt at once; None if the owner's spec is next."""
+        return None
+
+    def needs_rewrite(self, reading: ServiceReading) -> bool:
+        """Return whether the owner's spec is back, and has to be written once more without delay."""
+        return False
+
+    def conclude(self, returns: PendingReturns) -> bool:
+        """Apply the result to the returns, once the service has settled. Return whether it is that of the request."""
+        return self.is_requested
+
+    def set_overlay_nodes(
+        self,
+        view: Snapshot,
+        service: api.ServiceId,
+        nodes: Iterable[api.NodeId],
+        leaving: Collection[api.ServiceId] = (),
+    ) -> None:
+        """Set `overlay_nodes` from the nodes that a task of the service may leave or reach."""
+        self.overlay_nodes = tuple(node for node in nodes if find_changed_overlay(view, service, node, leaving))
+
     def end(self, now: api.Instant, why: api.Reason | None = None, scope: FailureScope = "") -> None:
         self.ended_at, self.why, self.scope = now, why, scope
 
-    def was_written(self, reading: ServiceReading) -> bool:
-        """Return whether the write that begins this attempt has happened."""
+    def pop_unchecked(self) -> tuple[api.NodeId, ...]:
+        """Return `overlay_nodes` at the first call, for their last reading; later none."""
+        was_checking, self._is_checking = self._is_checking, True
+        return () if was_checking else self.overlay_nodes
+
+    def pop_write_error(self, reading: ServiceReading) -> str:
+        """Return the error of the write that begins this attempt; empty without one, or if it has happened anyway."""
+        error, self.write_error = self.write_error, ""
         if self.label is None:
-            return all(task["ID"] != self.old for task in reading.tasks)
-        return reading.label == self.label
+            return error if any(task["ID"] == self.old for task in reading.tasks) else ""
+        return error if reading.label != self.label else ""
 
     def has_arrived(self, reading: ServiceReading) -> bool:
         """Return whether the new task runs in place of the old one."""
@@ -89,6 +164,14 @@ class MoveAttempt(ABC):
         if any(differs(task["Spec"], old["Spec"]) for task in live):
             return False  # A deployment has stopped it, in the owner's order.
         return [task["ID"] for task in live] == [self.new] and not is_running(live[0]) and not has_stopped(live[0])
+
+    def is_old_task_stopping(self, view: Snapshot, reading: ServiceReading) -> bool:
+        """Return whether the old task is to stop and may still run, and its node will report the end."""
+        old = next((task for task in reading.tasks if task["ID"] == self.old), None)
+        if old is None or find_live([old]) or has_stopped(old):
+            return False
+        node = view.node(api.NodeId(old.get("NodeID") or ""))
+        return node is not None and node.status.state != api.NodeState.DOWN
 
     def take_new(self, reading: ServiceReading) -> Json | None:
         """Return the new task, and store where it is."""
@@ -123,6 +206,8 @@ class MoveAttempt(ABC):
 
 class TaskEviction(MoveAttempt):
     """A move by a temporary spec, which `spec` is."""
+
+    is_move = True
 
     def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant, *, waits_for_room: bool = False) -> None:
         parts = read_label(spec)
@@ -218,9 +303,11 @@ class TaskEviction(MoveAttempt):
 class TaskRemoval(MoveAttempt):
     """A move by the removal of its task. SwarmKit fills the lowest free slot."""
 
+    is_move = True
+
     def __init__(self, reading: ServiceReading, now: api.Instant, move: Move) -> None:
         super().__init__(None, STOP_FIRST, reading, now)
-        self.old, self.source = move.task, move.source
+        self.old, self.source, self.is_requested = move.task, move.source, True
         self._other_slots = {task.get("Slot") for task in reading.live if task["ID"] != move.task}
 
     def follow(self, reading: ServiceReading, now: api.Instant) -> None:
@@ -238,76 +325,6 @@ class TaskRemoval(MoveAttempt):
             self.end(now)
         else:
             self._end_if_failed(new, now, waits_for_room=False)
-
-
-class LoginProbe(MoveAttempt):
-    """The wait for a new task that must not come; see `to_probe_spec`."""
-
-    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
-        super().__init__(find_label(spec), START_FIRST, reading, now)
-        live, placement = reading.live, spec["TaskTemplate"].get("Placement")
-        #: SwarmKit skips the slots whose tasks have this spec. Each change adds one, so repeated probes come to an end.
-        self._skipped_slots = {task.get("Slot") for task in live}
-        self._skipped_slots -= {task.get("Slot") for task in live if task["Spec"].get("Placement") != placement}
-        self._tested = self._find_tested(reading)
-        #: SwarmKit may have spent the write on a replica that does not run. Then it has tested no other task.
-        self.is_spent = False
-
-    def _find_tested(self, reading: ServiceReading) -> set[str]:
-        return {task["ID"] for task in reading.live if task.get("Slot") not in self._skipped_slots}
-
-    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
-        if reading.label != self.label or reading.has_owner_update:
-            self.end(now, UPDATED)
-        elif any(any(map(is_running, slot)) for slot in reading.doubled_slots):
-            self.end(now, RENEWED_LOGIN, "service")
-        elif self._find_tested(reading) != self._tested:
-            self.is_spent = True
-            self.end(now)
-        elif api.between(self.begun_at, now) >= PROBE_TIME:
-            self.end(now)
-
-
-class ReplicaReturn(MoveAttempt):
-    """The replacement of a failed move's task. It is over once the new task has a node, or none is needed."""
-
-    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
-        super().__init__(find_label(spec), STOP_FIRST, reading, now)
-        parts = read_label(spec)
-        self._wrong_nodes = {"", parts.source if parts else ""}
-
-    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
-        live = reading.live
-        is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
-        is_done = is_done and len(live) >= reading.replicas
-        # SwarmKit replaces no second task. One that goes on to run on the excluded node would stop if the node changed.
-        has_replaced = any(task["ID"] not in self._earlier_tasks and task.get("NodeID") for task in live)
-        is_done = is_done or (has_replaced and not reading.doubled_slots)
-        if is_done or reading.label != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
-            self.end(now)
-
-
-class SlotRefill(MoveAttempt):
-    """The start of replicas that their restart policy has given up; `spec`: that of the rollback."""
-
-    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
-        super().__init__(find_label(spec), STOP_FIRST, reading, now)
-
-    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
-        placed = [task for task in reading.live if task.get("NodeID")]
-        self.is_scheduled = len(placed) >= reading.replicas
-        is_done = self.is_scheduled and reading.update_state != "rollback_started"
-        if is_done or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
-            self.end(now)
-
-
-def to_attempt(spec: Json, reading: ServiceReading, now: api.Instant) -> MoveAttempt:
-    """Return what follows the write of this temporary spec, by any instance."""
-    parts = read_label(spec)
-    kind = parts.kind if parts is not None else ""
-    if kind == PROBE:
-        return LoginProbe(spec, reading, now)
-    return ReplicaReturn(spec, reading, now) if kind == RETURN else TaskEviction(spec, reading, now)
 
 
 def _finds_no_node(task: Json) -> bool:

@@ -91,16 +91,17 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_swarm import copied_updates, move_checks, side_effects
 from swarmlab.attached_swarm.copied_updates import RevertedUpdate
+from swarmlab.attached_swarm.login_probe import LoginFacts
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
     NOTHING_REPLACED,
-    LoginProbe,
+    MarkTarget,
     MoveAttempt,
-    ReplicaReturn,
-    SlotRefill,
+    Step,
     TaskEviction,
     TaskRemoval,
-    to_attempt,
+    Wait,
+    Write,
 )
 from swarmlab.attached_swarm.mover_messages import (
     NodeRead,
@@ -114,12 +115,11 @@ from swarmlab.attached_swarm.mover_messages import (
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
 from swarmlab.attached_swarm.reading import ServiceReading, is_running
-from swarmlab.attached_swarm.replica_returns import ReturnStep, find_open_nodes
+from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.service_move import (
     MoveState,
     ServiceMove,
     has_held,
-    is_old_task_stopping,
     report_begin,
     report_detours,
     report_end,
@@ -128,22 +128,19 @@ from swarmlab.attached_swarm.service_move import (
     report_side_effects,
     report_unwatched_stops,
 )
-from swarmlab.attached_swarm.spec_edits import Json, find_label, read_label, to_digest, to_owner_spec
+from swarmlab.attached_swarm.spec_edits import find_label, read_label, to_digest, to_owner_spec
 from swarmlab.attached_swarm.temporary_specs import (
+    find_open_nodes,
     find_release,
     find_repair,
     find_undo,
     is_restore_paused,
     is_restored,
-    may_roll_back_to_probe,
-    needs_probe,
     to_evict_spec,
-    to_next_probe_spec,
     to_parked_spec,
-    to_probe_spec,
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
-from swarmlab.manager.bystanders import find_bystander, find_changed_overlay
+from swarmlab.manager.bystanders import find_bystander
 from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
     REBALANCER,
@@ -199,9 +196,8 @@ class SwarmMover:
         self._can_remove = can_remove
         self._view = EMPTY
         self._services: dict[api.ServiceId, ServiceMove] = {}
-        #: {service: its version after the probe for a return}. The replica may run again by the end of a probe.
-        #: Its next return needs no probe, or that would repeat without end.
-        self._probed_versions: dict[api.ServiceId, int] = {}
+        #: What is known of the logins of services that have left `_services`.
+        self._lasting_logins: dict[api.ServiceId, LoginFacts] = {}
         self._marks = NodeMarks()
         self._readings: DelayQueue[str] = DelayQueue()
         self._is_stopped = False
@@ -266,7 +262,10 @@ class SwarmMover:
                     yield from self._read(api.ServiceId(key)) if key != _MARKS_KEY else ()
 
     def _move_of(self, service: api.ServiceId) -> ServiceMove:
-        return self._services.setdefault(service, ServiceMove(service))
+        if service not in self._services:
+            logins = self._lasting_logins.pop(service, LoginFacts())
+            self._services[service] = ServiceMove(service, logins, ReplicaReturns(logins))
+        return self._services[service]
 
     def _accept(self, move: Move) -> Iterator[Effect]:
         task = self._view.task(move.task)
@@ -289,12 +288,15 @@ class SwarmMover:
             self._readings.schedule(service, None)
             yield ReadService(service)
 
-    def _read_later(self, moving: ServiceMove, since: api.Instant, now: api.Instant) -> None:
-        """Read the service again: soon if it has been followed since a short time, later if since a long one."""
-        pause = min(max(POLL_INTERVAL, api.between(since, now) // POLL_BACKOFF), RETRY_INTERVAL)
-        self._readings.schedule(
-            moving.id, api.after(now, MARKED_INTERVAL if self._marks.holder == moving.id else pause)
-        )
+    def _read_later(self, moving: ServiceMove, since: api.Instant | None, now: api.Instant) -> None:
+        """Read the service again; `since` is that of `Wait`."""
+        if since is None:
+            pause: int = RETRY_INTERVAL
+        elif self._marks.holder == moving.id:
+            pause = MARKED_INTERVAL
+        else:
+            pause = min(max(POLL_INTERVAL, api.between(since, now) // POLL_BACKOFF), RETRY_INTERVAL)
+        self._readings.schedule(moving.id, api.after(now, pause))
 
     def _schedule_turn(self, now: api.Instant) -> None:
         """Read the service whose move can be the first to begin, at that time."""
@@ -319,43 +321,50 @@ class SwarmMover:
             return None
         return self._marks.free_at(move.source, move.to, now)
 
-    def _write(self, moving: ServiceMove, reading: ServiceReading, spec: Json) -> Effect:
-        moving.is_busy, moving.probe.is_repeating = True, spec == reading.spec
-        return WriteService(moving.id, reading.version, spec)
-
-    def _write_temporary(
-        self, moving: ServiceMove, reading: ServiceReading, spec: Json, attempt: MoveAttempt
-    ) -> Effect:
-        is_own = moving.state == MoveState.MARKING or not moving.returns.moves
-        moving.state, moving.attempt, moving.has_written = MoveState.FOLLOWING, attempt, True
-        moving.is_own, moving.excluded = is_own, reading.with_spec(spec).excluded
-        return self._write(moving, reading, spec)
+    def _carry_out(
+        self, moving: ServiceMove, reading: ServiceReading, step: Step | Effect, now: api.Instant
+    ) -> Iterator[Effect]:
+        match step:
+            case Write(spec, _, rolls_back):
+                moving.on_write(step, reading)
+                yield WriteService(moving.id, reading.version, spec, rolls_back)
+            case Wait(since):
+                self._read_later(moving, since, now)
+            case MarkTarget(move):
+                if self._marks.free_at(move.to, move.source, now) == now and move.to not in self._excluded_nodes():
+                    moving.failed_target = move.to
+                    yield self._take_turn(moving, reading, move.to)
+                else:
+                    self._read_later(moving, now, now)
+            case _:
+                yield step
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
-        # Another write has then restored the spec, perhaps with a new login.
-        moving.has_restored &= not (event.error and moving.state == MoveState.RESTORING)
-        moving.probe.on_written(has_failed=bool(event.error))
-        if moving.state == MoveState.FOLLOWING and event.overtaken:
+        moving.logins.on_written(has_failed=bool(event.error))
+        if event.error and moving.state == MoveState.RESTORING:
+            moving.has_restored = False  # Another write may have restored the spec, with a new login.
+        attempt = moving.attempt if moving.state == MoveState.FOLLOWING else None
+        if attempt and event.overtaken:
             self._return_to_waiting(moving, now)
-        elif moving.state == MoveState.FOLLOWING and event.error:
-            moving.error = event.error
-        elif moving.state == MoveState.FOLLOWING and moving.attempt is not None:
-            moving.attempt.begun_at = now
+        elif attempt and event.error:
+            attempt.write_error = event.error
+        elif attempt:
+            attempt.begun_at = now
             self._read_later(moving, now, now)
             return
         elif event.error and not event.overtaken:
             yield Record("restore-failed", {"service": moving.id, "error": event.error})
-            self._readings.schedule(moving.id, api.after(now, RETRY_INTERVAL))
+            self._read_later(moving, None, now)
             return
         yield from self._read(moving.id)
 
     def _return_to_waiting(self, moving: ServiceMove, now: api.Instant) -> None:
         """Drop the attempt and the mark. A request that has not ended begins again."""
         self._marks.release(moving.id, now)
-        moving.state, moving.attempt, moving.is_own, moving.error = MoveState.WAITING, None, False, ""
-        self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
-        moving.updated_since, moving.overlay_nodes, moving.is_checking = None, (), False
+        if moving.attempt is not None:
+            self._marks.check_later(moving.attempt.pop_unchecked(), now)
+        moving.state, moving.attempt, moving.updated_since = MoveState.WAITING, None, None
         moving.failed_target = api.NodeId("")
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
@@ -366,13 +375,13 @@ class SwarmMover:
             return
         reading = ServiceReading(read.data, read.tasks)
         moving.excluded = reading.excluded
-        moving.probe.on_read(reading)
-        if moving.error and moving.attempt is not None and not moving.attempt.was_written(reading):
-            why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
+        moving.logins.on_read(reading)
+        if moving.attempt is not None and (error := moving.attempt.pop_write_error(reading)):
             self._return_to_waiting(moving, now)
             moving.returns.moves.clear()
-            yield from report_refusal(moving, why, "service")
-        moving.error = ""
+            yield from report_refusal(
+                moving, api.Reason("other", "the service cannot be written: {}", (error,)), "service"
+            )
         if isinstance(attempt := moving.attempt, TaskEviction):
             attempt.remember(
                 reading, is_marked=self._marks.holder == moving.id or self._marks.is_marked(attempt.source)
@@ -380,7 +389,7 @@ class SwarmMover:
         if side_effects.is_cut_short(self._view, reading, moving.attempt):
             name = reading.name
             yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
-        steps = {
+        rules = {
             MoveState.WAITING: self._wait,
             MoveState.MARKING: self._refill if moving.failed_target else self._evict,
             MoveState.FOLLOWING: self._follow,
@@ -391,7 +400,8 @@ class SwarmMover:
         # A step that changes the state without a request leaves the same reading to the next one.
         while state != moving.state and not moving.is_busy:
             state = moving.state
-            yield from steps[state](moving, reading, now)
+            for step in rules[state](moving, reading, now):
+                yield from self._carry_out(moving, reading, step, now)
 
     def _on_unreadable(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Refuse a move that has not begun. After an error, the service is read again."""
@@ -402,17 +412,17 @@ class SwarmMover:
             self._return_to_waiting(moving, now)
             yield from report_refusal(moving, why)
         if read.error:
-            self._readings.schedule(moving.id, api.after(now, RETRY_INTERVAL))
+            self._read_later(moving, None, now)
         else:
             del self._services[moving.id]
 
     # --- the states
 
-    def _wait(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _wait(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         if due := copied_updates.find_due_write(reading):
             yield from report_refusal(moving, _UPDATING)
             if moving.repetition.follow_due(reading, now):
-                yield self._write(moving, reading, due)
+                yield Write(due)
             else:
                 self._read_later(moving, now, now)
             return
@@ -423,32 +433,26 @@ class SwarmMover:
         if reading.label is not None:
             yield from report_refusal(moving, TASKS_CHANGED)
             yield from report_unwatched_stops(self._view, moving, reading.spec, reading)
-            moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(reading.spec, reading, now)
-            moving.needs_plan = True
-            moving.check_source(self._view)
-            nodes = sorted(side_effects.find_move_nodes(reading.spec, reading))
-            moving.overlay_nodes = tuple(
-                node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))
-            )
+            moving.adopt(self._view, reading, now)
         elif repeat is not None and moving.repetition.reverted is not None:
             yield from report_refusal(moving, _UPDATING)
             is_late = now > api.after(moving.repetition.reverted.at, UPDATE_TIMEOUT)
             if is_late or copied_updates.has_converged(reading):
                 parked = to_parked_spec(reading, (node.id for node in self._view.nodes()), repeat)
-                yield self._write(moving, reading, parked)
+                yield Write(parked)
             else:
                 self._read_later(moving, now, now)
         elif step := moving.returns.next_step(self._view, reading, now):
-            yield from self._bring_back(moving, step, reading, now)
+            yield step
         elif reading.has_remains and not (
-            moving.probe.has_passed and moving.request is not None and moving.has_written
+            moving.logins.has_passed and moving.request is not None and moving.has_written
         ):
             yield from self._remove_remains(moving, reading, now)
         elif moving.request is None and now < moving.monitored_until:
             self._read_later(moving, now, now)
         elif moving.request is None:
-            if moving.probe.has_passed and moving.probe.is_for_return:
-                self._probed_versions[moving.id] = reading.version
+            if lasting := moving.logins.to_lasting():
+                self._lasting_logins[moving.id] = lasting
             del self._services[moving.id]
             self._readings.schedule(moving.id, None)
             yield from [PostEvent(REBALANCER, PlanOutdated())] if moving.needs_plan else ()
@@ -458,7 +462,9 @@ class SwarmMover:
         else:
             yield from self._begin(moving, moving.request, reading, now)
 
-    def _remove_remains(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _remove_remains(
+        self, moving: ServiceMove, reading: ServiceReading, now: api.Instant
+    ) -> Iterator[Step | Effect]:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
         spec, before = find_repair(reading), reading.previous_spec
         parts = read_label(before or {})
@@ -480,23 +486,25 @@ class SwarmMover:
             yield from report_unwatched_stops(self._view, moving, before, reading)
             if is_deployed:
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
-            yield self._write(moving, reading, spec)
+            yield Write(spec)
 
-    def _begin(self, moving: ServiceMove, move: Move, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _begin(
+        self, moving: ServiceMove, move: Move, reading: ServiceReading, now: api.Instant
+    ) -> Iterator[Step | Effect]:
         if self._removes(move, reading):
             if self._find_overlays(move) and self._free_at(move, now) != now:
                 moving.needs_turn = True
                 return
-            moving.overlay_nodes = tuple(self._find_overlays(move))
-            moving.state, moving.attempt = MoveState.FOLLOWING, TaskRemoval(reading, now, move)
-            moving.is_own = moving.is_busy = True
+            attempt = TaskRemoval(reading, now, move)
+            attempt.overlay_nodes, moving.is_busy = tuple(self._find_overlays(move)), True
+            moving.follow(attempt)
             yield RemoveTask(moving.id, move.task)
-        elif not moving.probe.has_passed and needs_probe(reading):
-            yield self._probe(moving, reading, now)
+        elif probe := moving.logins.find_probe(self._view, reading, now, is_for_return=False):
+            yield probe
         elif self._free_at(move, now) != now:
             moving.needs_turn = True
         else:
-            moving.probe.has_passed = True
+            moving.logins.has_passed = True
             yield self._take_turn(moving, reading, move.source)
 
     def _take_turn(self, moving: ServiceMove, reading: ServiceReading, node: api.NodeId) -> Effect:
@@ -529,10 +537,6 @@ class SwarmMover:
         moving.is_busy, moving.mark = False, ""
         yield from self._read(moving.id)
 
-    def _probe(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Effect:
-        spec = to_probe_spec(reading, find_open_nodes(self._view))
-        return self._write_temporary(moving, reading, spec, LoginProbe(spec, reading, now))
-
     def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy, moving.mark = False, event.mark
         if event.mark:
@@ -550,34 +554,28 @@ class SwarmMover:
         self._return_to_waiting(moving, now)
         yield from self._read(moving.id)
 
-    def _evict(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _evict(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         move = moving.request
         assert move is not None, "only a request marks a node"
         # The removal of another instance's mark would stop all tasks on an excluded node.
         lacks_mark = not moving.mark and (reading.count_on(move.source) > 1 or self._marks.is_marked(move.source))
-        is_changed = not moving.probe.has_passed or reading.label is not None
+        is_changed = not moving.logins.has_passed or reading.label is not None
         if lacks_mark or is_changed or self._find_objection(moving, move, reading):
             self._return_to_waiting(moving, now)
             return
         spec = to_evict_spec(reading, find_open_nodes(self._view), (move.source, move.to), move.order, moving.mark)
-        moving.tries, moving.overlay_nodes = moving.tries + 1, tuple(self._find_overlays(move))
-        yield self._write_temporary(
-            moving, reading, spec, TaskEviction(spec, reading, now, waits_for_room=move.releases)
-        )
+        attempt = TaskEviction(spec, reading, now, waits_for_room=move.releases)
+        attempt.is_requested, attempt.overlay_nodes = True, tuple(self._find_overlays(move))
+        moving.tries += 1
+        yield Write(spec, attempt)
 
-    def _refill(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
-        is_temporary = reading.label is not None
-        step = None if is_temporary else moving.returns.next_step(self._view, reading, now)
-        if step is None or step.refill is None:
+    def _refill(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
+        if rollback := moving.returns.find_rollback(self._view, reading, now):
+            yield rollback
+        else:
             self._return_to_waiting(moving, now)
-            return
-        moving.state, moving.is_busy = MoveState.FOLLOWING, True
-        moving.attempt = SlotRefill(reading.service["PreviousSpec"], reading, now)
-        nodes = find_open_nodes(self._view)
-        moving.overlay_nodes = tuple(node for node in nodes if find_changed_overlay(self._view, moving.id, node))
-        yield WriteService(moving.id, reading.version, reading.spec, rolls_back=True)
 
-    def _follow(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _follow(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         attempt = moving.attempt
         assert attempt is not None, "a write has begun this state"
         had_target = attempt.target
@@ -585,65 +583,56 @@ class SwarmMover:
             attempt.follow(reading, now)
         if attempt.is_scheduled or attempt.ended_at is not None or api.between(attempt.begun_at, now) >= MARK_TIME:
             self._marks.release(moving.id, now)
-        if moving.is_own and attempt.target and not had_target:
+        if attempt.is_requested and attempt.target and not had_target:
             yield from report_begin(self._view, moving, attempt)
-        if isinstance(attempt, LoginProbe):
-            moving.probe.has_passed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
-        is_returning = isinstance(attempt, LoginProbe | ReplicaReturn) and moving.probe.has_passed and not moving.is_own
-        is_returning &= reading.label == attempt.label
         if attempt.ended_at is None:
             self._read_later(moving, attempt.begun_at, now)
-        elif isinstance(attempt, LoginProbe) and attempt.is_spent and moving.returns.moves:
-            spec = to_next_probe_spec(reading)
-            yield self._write_temporary(moving, reading, spec, LoginProbe(spec, reading, now))
-        elif is_returning and (step := moving.returns.next_direct_step(self._view, reading, now)):
-            yield from self._bring_back(moving, step, reading, now)
+        elif successor := attempt.find_successor(self._view, reading, moving.returns, now):
+            yield successor
         else:
             moving.state = MoveState.RESTORING
 
-    def _restore(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
+    def _restore(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         attempt, label = moving.attempt, reading.label
         assert attempt is not None, "an attempt has ended"
         assert attempt.ended_at is not None, "an attempt has ended"
         is_late = now > api.after(attempt.ended_at, UPDATE_TIMEOUT)
         reverted = copied_updates.to_reverted_spec(reading)
-        if not is_late and attempt.order == STOP_FIRST and is_old_task_stopping(self._view, attempt, reading):
+        if not is_late and attempt.order == STOP_FIRST and attempt.is_old_task_stopping(self._view, reading):
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
-        elif isinstance(attempt, SlotRefill) and label is None and reading.update_state == "rollback_completed":
-            yield self._write(moving, reading, reading.spec)  # Scripts take that status for a failed deployment.
-        elif isinstance(attempt, LoginProbe) and may_roll_back_to_probe(reading):
-            yield self._write(moving, reading, reading.spec)
+        elif attempt.needs_rewrite(reading):
+            yield Write(reading.spec)
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
         elif good := copied_updates.find_cancelled(reading):
-            yield self._write(moving, reading, good)
+            yield Write(good)
         elif reverted and not has_held(self._view, moving, reading, now):
             # The new task of the move may still start. It gets as long as it would without the update.
             is_stuck = now > api.after(attempt.ended_at, MOVE_TIMEOUT)
             is_safe = is_stuck or reading.with_spec(reverted).is_safe_to_restore
             if is_safe and copied_updates.find_first_updated(reading) is None:
                 moving.repetition.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(reading.spec))
-                yield self._write(moving, reading, reverted)
+                yield Write(reverted)
             else:
                 self._read_later(moving, now, now)
         elif not is_late and reading.is_safe_to_restore and (release := find_release(reading)):
             if reading.update_state:
                 attempt.label = find_label(release)
-                yield self._write(moving, reading, release)
+                yield Write(release)
             else:  # SwarmKit has yet to act on the last write.
                 self._read_later(moving, now, now)
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
         elif reading.is_safe_to_restore or (is_late and reading.has_older_tasks):
             moving.has_restored = True
-            yield self._write(moving, reading, find_repair(reading) or {})
+            yield Write(find_repair(reading) or {})
         elif (undo := find_undo(reading)) is not None:
             attempt.label = find_label(undo)
-            yield self._write(moving, reading, undo)
+            yield Write(undo)
         else:
             self._read_later(moving, attempt.ended_at, now)
 
-    def _settle(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Effect]:
-        attempt, is_own = moving.attempt, moving.is_own
+    def _settle(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
+        attempt = moving.attempt
         assert attempt is not None, "an attempt has ended"
         is_temporary = reading.label is not None
         is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, reading, now)
@@ -654,49 +643,21 @@ class SwarmMover:
             return
         self._return_to_waiting(moving, now)
         yield from report_further_stops(self._view, moving, attempt, reading, now)
-        if isinstance(attempt, LoginProbe) and attempt.why is None:
-            return
-        if isinstance(attempt, SlotRefill):
-            moving.returns.writes_left -= 1
-        elif isinstance(attempt, LoginProbe) and not is_own:
-            moving.returns.moves.clear()
-        elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
+        if attempt.conclude(moving.returns) and (
+            attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect
+        ):
             yield from report_end(self._view, moving, attempt, reading, now)
 
     def _awaits_check(
         self, moving: ServiceMove, attempt: MoveAttempt, reading: ServiceReading, now: api.Instant
     ) -> bool:
         """Return whether a written node has yet to be read. The result of a move includes what its writes have done."""
-        if not isinstance(attempt, TaskEviction | TaskRemoval):
+        if not attempt.is_move:
             return False
-        if attempt.source in moving.overlay_nodes and is_old_task_stopping(self._view, attempt, reading):
+        if attempt.source in moving.overlay_nodes and attempt.is_old_task_stopping(self._view, reading):
             return True
-        self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
-        moving.is_checking = True
+        self._marks.check_later(attempt.pop_unchecked(), now)
         return not self._marks.written.isdisjoint((attempt.source, *moving.overlay_nodes))
-
-    def _bring_back(
-        self, moving: ServiceMove, step: ReturnStep, reading: ServiceReading, now: api.Instant
-    ) -> Iterator[Effect]:
-        lost = step.refill
-        if step.attempt and self._probed_versions.pop(moving.id, None) == reading.version:
-            moving.probe.has_passed = True
-        if step.attempt and not moving.probe.has_passed and needs_probe(reading):
-            moving.probe.is_for_return = True
-            yield self._probe(moving, reading, now)
-        elif step.spec and step.attempt:
-            moving.returns.writes_left -= bool(step.nodes)
-            moving.overlay_nodes = tuple(
-                node for node in step.nodes if find_changed_overlay(self._view, moving.id, node)
-            )
-            yield self._write_temporary(moving, reading, step.spec, step.attempt)
-        elif step.spec:
-            yield self._write(moving, reading, step.spec)
-        elif lost and self._marks.free_at(lost.to, lost.source, now) == now and lost.to not in self._excluded_nodes():
-            moving.failed_target = lost.to
-            yield self._take_turn(moving, reading, lost.to)
-        else:
-            self._read_later(moving, now, now)
 
     # --- facts
 

@@ -12,15 +12,23 @@ without stopping that task. The replica then returns although Docker may choose 
 """
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
 
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, MoveAttempt, to_attempt
+from swarmlab.attached_swarm.login_probe import LoginFacts
+from swarmlab.attached_swarm.move_attempt import (
+    BEGIN_TIMEOUT,
+    MarkTarget,
+    MoveAttempt,
+    PendingReturns,
+    Step,
+    Wait,
+    Write,
+)
 from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.spec_edits import Json, differs, to_owner_service, to_owner_spec
-from swarmlab.attached_swarm.temporary_specs import find_repair, to_closing_spec, to_return_spec
+from swarmlab.attached_swarm.spec_edits import Json, differs, find_label, read_label, to_owner_service, to_owner_spec
+from swarmlab.attached_swarm.temporary_specs import find_open_nodes, find_repair, to_closing_spec, to_return_spec
 from swarmlab.manager.bystanders import (
     constraints_of,
     find_bystander,
@@ -29,28 +37,63 @@ from swarmlab.manager.bystanders import (
     find_misplaced_sibling,
 )
 from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import START_FIRST
+from swarmlab.manager.moves import START_FIRST, STOP_FIRST
 from swarmlab.manager.rebalancer.rules import is_closed
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 
 
-class ReturnStep(NamedTuple):
-    """What the mover does next for a missing replica. Without any field, it reads the service again."""
+class ReplicaReturn(MoveAttempt):
+    """The replacement of a failed move's task. It is over once the new task has a node, or none is needed."""
 
-    #: The spec to write, and what follows it if it is a temporary one.
-    spec: Json | None = None
-    attempt: MoveAttempt | None = None
-    #: The nodes that a task leaves or reaches because of that write.
-    nodes: tuple[api.NodeId, ...] = ()
-    #: The move whose target is to be marked for a rollback.
-    refill: Move | None = None
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, reading, now)
+        parts = read_label(spec)
+        self._wrong_nodes = {"", parts.source if parts else ""}
+
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        live = reading.live
+        is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
+        is_done = is_done and len(live) >= reading.replicas
+        # SwarmKit replaces no second task. One that goes on to run on the excluded node would stop if the node changed.
+        has_replaced = any(task["ID"] not in self._earlier_tasks and task.get("NodeID") for task in live)
+        is_done = is_done or (has_replaced and not reading.doubled_slots)
+        if is_done or reading.label != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
+            self.end(now)
+
+    def find_successor(
+        self, view: Snapshot, reading: ServiceReading, returns: PendingReturns, now: api.Instant
+    ) -> Write | None:
+        return returns.next_direct_step(view, reading, now) if reading.label == self.label else None
+
+
+class SlotRefill(MoveAttempt):
+    """The start of replicas that their restart policy has given up; `spec`: that of the rollback."""
+
+    def __init__(self, spec: Json, reading: ServiceReading, now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, reading, now)
+
+    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
+        placed = [task for task in reading.live if task.get("NodeID")]
+        self.is_scheduled = len(placed) >= reading.replicas
+        is_done = self.is_scheduled and reading.update_state != "rollback_started"
+        if is_done or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
+            self.end(now)
+
+    def needs_rewrite(self, reading: ServiceReading) -> bool:
+        """A write clears the status of the rollback, which scripts take for a failed deployment."""
+        return reading.label is None and reading.update_state == "rollback_completed"
+
+    def conclude(self, returns: PendingReturns) -> bool:
+        returns.writes_left -= 1
+        return False
 
 
 class ReplicaReturns(Struct):
     """The failed moves of one service whose replicas are to return."""
 
+    logins: LoginFacts
     #: {slot: its move}
     moves: dict[int, Move] = field(default_factory=dict)
     #: Of several such replicas on one node, SwarmKit chooses one for each write. So the writes are counted.
@@ -63,17 +106,37 @@ class ReplicaReturns(Struct):
         self.moves[move.slot] = move
         self.writes_left, self.failed_at = len(self.moves), now
 
-    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
+    def next_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Step | None:
+        """Return the next step of the table above, or the probe that has to come before it."""
+        step = self._find_step(view, reading, now)
+        return self._begin(view, reading, step, now) if isinstance(step, Write) and step.attempt else step
+
+    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None:
         """Return the `RETURN` for a replica to which the present temporary spec leaves no node.
 
         With the owner's spec in between, Docker would start that replica on the target again.
         """
-        if not any(task.get("Slot") in self.moves and not task.get("NodeID") for task in reading.live):
+        is_stuck = any(task.get("Slot") in self.moves and not task.get("NodeID") for task in reading.live)
+        if not (is_stuck and self.logins.has_passed):
             return None
-        step = self.next_step(view, ServiceReading(to_owner_service(reading.service), reading.tasks), now)
-        return step if step and step.nodes else None
+        step = self._find_step(view, ServiceReading(to_owner_service(reading.service), reading.tasks), now)
+        return self._begin(view, reading, step, now) if isinstance(step, Write) and _replaces_task(step) else None
 
-    def next_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
+    def find_rollback(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None:
+        """Return the rollback that follows `MarkTarget`; None if it is no longer the next step."""
+        if reading.label is not None or not isinstance(self._find_step(view, reading, now), MarkTarget):
+            return None
+        attempt = SlotRefill(reading.service["PreviousSpec"], reading, now)
+        attempt.set_overlay_nodes(view, reading.id, find_open_nodes(view))
+        return Write(reading.spec, attempt, rolls_back=True)
+
+    def _begin(self, view: Snapshot, reading: ServiceReading, write: Write, now: api.Instant) -> Write:
+        if probe := self.logins.find_probe(view, reading, now, is_for_return=True):
+            return probe
+        self.writes_left -= _replaces_task(write)
+        return write
+
+    def _find_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Step | None:
         """Return the next step of the table above. If there is none, forget the moves."""
         targets = {move.to for move in self.moves.values()}
         failed = (
@@ -82,40 +145,42 @@ class ReplicaReturns(Struct):
         self.rival_slots |= {task["Slot"] for task in failed} - self.moves.keys()
         moves = self.moves.values() if self.writes_left + len(self.rival_slots) > 0 else ()
         if _is_undecided(moves, reading) and now < api.after(self.failed_at, BEGIN_TIMEOUT):
-            return ReturnStep()
+            return Wait(now)
         if spec := next(filter(None, (_find_return(view, move, reading) for move in moves)), None):
             ends = {node for move in moves for node in (move.to, _find_home(view, move, reading)) if node}
-            return ReturnStep(spec, to_attempt(spec, reading, now), tuple(sorted(ends)))
+            attempt = ReplicaReturn(spec, reading, now)
+            attempt.set_overlay_nodes(view, reading.id, sorted(ends))
+            return Write(spec, attempt)
         if lost := _find_refill(view, moves, reading):
-            return _prepare_rollback(view, lost, reading, now) or ReturnStep(refill=lost)
+            return _prepare_rollback(view, lost, reading, now) or MarkTarget(lost)
         self.moves.clear()
         self.rival_slots.clear()
         return None
 
 
-def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: api.Instant) -> ReturnStep | None:
+def _replaces_task(write: Write) -> bool:
+    """Return whether the write brings a replica back. Those of `_prepare_rollback` leave nothing to follow."""
+    return write.attempt is not None and write.attempt.ended_at is None
+
+
+def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: api.Instant) -> Write | None:
     """Return the write that gives the service the right spec for rollbacks; None if it has that."""
     spec, before = reading.spec, reading.previous_spec or {}
     closed = tuple(sorted(node for node in _find_barred(view, move) if node != move.to and not reading.count_on(node)))
     if not closed or spec["TaskTemplate"].get("Placement") is None:
-        return ReturnStep(find_repair(reading) or spec) if reading.has_remains or before != spec else None
+        return Write(find_repair(reading) or spec) if reading.has_remains or before != spec else None
     closing = to_closing_spec(reading, closed, START_FIRST)
     if before.get("TaskTemplate") == closing["TaskTemplate"] and to_owner_spec(before) == spec:
         return None
-    attempt = to_attempt(closing, reading, now)
+    attempt = ReplicaReturn(closing, reading, now)
     attempt.end(now)  # The owner's spec returns at once, which makes this the one for rollbacks.
-    return ReturnStep(closing, attempt)
+    return Write(closing, attempt)
 
 
 def _find_barred(view: Snapshot, move: Move) -> set[api.NodeId]:
     """Return the nodes that must not get the replica of this move."""
     failed = {move.to, *(each.target for each in load_state(view).failures if each.service == move.service)}
     return {node.id for node in view.nodes() if node.id != move.source and (node.id in failed or is_closed(node))}
-
-
-def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
-    """Return the nodes that take tasks."""
-    return [node.id for node in view.nodes() if api.node_takes_tasks(node)]
 
 
 def _is_undecided(moves: Collection[Move], reading: ServiceReading) -> bool:

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
 from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.replica_returns import ReplicaReturns
-from swarmlab.attached_swarm.spec_edits import Json
+from swarmlab.attached_swarm.login_probe import LoginFacts, LoginProbe
+from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, Write
+from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
+from swarmlab.attached_swarm.replica_returns import ReplicaReturn, ReplicaReturns
+from swarmlab.attached_swarm.side_effects import find_move_nodes
+from swarmlab.attached_swarm.spec_edits import PROBE, RETURN, Json
 from swarmlab.component import Effect, PostEvent, Record
 from swarmlab.docker_json import TaskReader
 from swarmlab.manager.moves import (
@@ -51,37 +53,12 @@ class MoveState(Enum):
     SETTLING = auto()
 
 
-class ProbeResult(Struct):
-    """The result of the last `LoginProbe`. It holds until the owner writes the service, perhaps with a new login."""
-
-    #: No task has an earlier registry login.
-    has_passed: bool = False
-    #: The probe was made to bring a replica back.
-    is_for_return: bool = False
-    #: The version of the service at the last reading; None if this instance has since removed the remains.
-    version: int | None = None
-    #: The write under way repeats the present spec, which removes the remains.
-    is_repeating: bool = False
-    #: How many more writes by others lead to a new probe. A second instance cleans up after each one, without end.
-    probes_left: int = 2
-
-    def on_written(self, *, has_failed: bool) -> None:
-        if self.is_repeating and not has_failed:
-            self.version = None
-        self.is_repeating = False
-
-    def on_read(self, reading: ServiceReading) -> None:
-        """Forget the result after a write by others. While a move has remains, a new version is Docker's report."""
-        is_written = self.version not in (None, reading.version) and not reading.has_remains
-        if is_written and self.has_passed and self.probes_left:
-            self.has_passed, self.probes_left = False, self.probes_left - 1
-        self.version = reading.version
-
-
 class ServiceMove(Struct):
     """The move of one service."""
 
     id: api.ServiceId
+    logins: LoginFacts
+    returns: ReplicaReturns
     state: MoveState = MoveState.WAITING
     #: The move whose end is not reported yet, and the live tasks at the time of its request.
     request: Move | None = None
@@ -89,20 +66,16 @@ class ServiceMove(Struct):
     tries: int = 0
     #: An election, another instance's move or a like cause was in the way. Nothing else may lead to a new plan.
     needs_plan: bool = False
-    returns: ReplicaReturns = field(default_factory=ReplicaReturns)
     #: In `MARKING`: the target of a failed move, which is marked while its slot is filled; empty: a request marks.
     failed_target: api.NodeId = api.NodeId("")
-    #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
+    #: What follows the last write, from `FOLLOWING` to `SETTLING`.
     attempt: MoveAttempt | None = None
-    is_own: bool = False
     #: The mark of the source, in `MARKING`; empty if it needs none.
     mark: str = ""
-    #: A reading or a write is under way; the error of a write that may have happened.
+    #: A reading or a write is under way.
     is_busy: bool = False
-    error: str = ""
     #: The request waits for the marks of others.
     needs_turn: bool = False
-    probe: ProbeResult = field(default_factory=ProbeResult)
     #: This instance has written a temporary spec.
     has_written: bool = False
     #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
@@ -116,10 +89,35 @@ class ServiceMove(Struct):
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
     excluded: api.NodeId = api.NodeId("")
-    #: The nodes that Docker writes during the attempt, because an overlay network arrives or leaves; and whether
-    #: their last reading was requested.
-    overlay_nodes: tuple[api.NodeId, ...] = ()
-    is_checking: bool = False
+
+    @property
+    def overlay_nodes(self) -> tuple[api.NodeId, ...]:
+        return self.attempt.overlay_nodes if self.attempt else ()
+
+    def follow(self, attempt: MoveAttempt) -> None:
+        """Enter `FOLLOWING`."""
+        self.state, self.attempt = MoveState.FOLLOWING, attempt
+
+    def on_write(self, write: Write, reading: ServiceReading) -> None:
+        """Store that this write is under way."""
+        self.is_busy = True
+        self.logins.is_repeating = write.spec == reading.spec and not write.rolls_back
+        if write.attempt is not None:
+            self.follow(write.attempt)
+            if not write.rolls_back:
+                self.has_written, self.excluded = True, reading.with_spec(write.spec).excluded
+
+    def adopt(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> None:
+        """Follow a temporary spec that another instance has written, or that a rollback has brought back."""
+        kind = reading.parts.kind if reading.parts else ""
+        if kind == PROBE:
+            attempt: MoveAttempt = LoginProbe(reading.spec, reading, now, self.logins)
+        else:
+            attempt = (ReplicaReturn if kind == RETURN else TaskEviction)(reading.spec, reading, now)
+        attempt.set_overlay_nodes(view, self.id, sorted(find_move_nodes(reading.spec, reading)), (self.id,))
+        self.follow(attempt)
+        self.check_source(view)
+        self.needs_plan = True
 
     def check_source(self, view: Snapshot) -> None:
         """Store a loss of the source. The node may be back before the next reading."""
@@ -129,7 +127,8 @@ class ServiceMove(Struct):
     @property
     def is_stopped_by_others(self) -> bool:
         """Whether another instance makes a move that stops first. The rebalancer knows only those of this one."""
-        return isinstance(self.attempt, TaskEviction) and self.attempt.order == STOP_FIRST and not self.is_own
+        attempt = self.attempt
+        return attempt is not None and attempt.is_move and attempt.order == STOP_FIRST and not attempt.is_requested
 
     @property
     def is_idle(self) -> bool:
@@ -147,15 +146,6 @@ def has_held(view: Snapshot, moving: ServiceMove, reading: ServiceReading, now: 
     monitor = api.update_config(owners.spec).monitor or api.Duration(0)
     has_run = moving.updated_since is not None and now >= api.after(moving.updated_since, monitor)
     return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
-
-
-def is_old_task_stopping(view: Snapshot, attempt: MoveAttempt, reading: ServiceReading) -> bool:
-    """Return whether the old task is to stop and may still run, and its node will report the end."""
-    old = next((task for task in reading.tasks if task["ID"] == attempt.old), None)
-    if old is None or find_live([old]) or has_stopped(old):
-        return False
-    node = view.node(api.NodeId(old.get("NodeID") or ""))
-    return node is not None and node.status.state != api.NodeState.DOWN
 
 
 def report_unwatched_stops(

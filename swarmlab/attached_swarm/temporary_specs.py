@@ -15,6 +15,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from swarmlab import api
 from swarmlab.attached_swarm.node_marks import SOURCE
 from swarmlab.attached_swarm.reading import ServiceReading, is_running
 from swarmlab.attached_swarm.spec_edits import (
@@ -32,6 +33,7 @@ from swarmlab.attached_swarm.spec_edits import (
     with_repeat_label,
 )
 from swarmlab.manager.moves import START_FIRST, STOP_FIRST
+from swarmlab.store import Snapshot
 
 
 def to_evict_spec(reading: ServiceReading, nodes: Iterable[str], way: tuple[str, str], order: str, mark: str) -> Json:
@@ -92,14 +94,6 @@ def to_closing_spec(reading: ServiceReading, closed: tuple[str, ...], order: str
     """Return a spec of the kind `RETURN` that only excludes these nodes, which have no task of the service."""
     most = reading.spec["TaskTemplate"]["Placement"].get("MaxReplicas") or 0
     return with_parts(reading.service, TemporaryParts("", 0, (most, most), None, order, RETURN, closed=closed))
-
-
-def needs_probe(reading: ServiceReading) -> bool:
-    """Return whether one of several tasks may have an earlier login. One with another placement cannot."""
-    placement, live = reading.placement, reading.live
-    # A rollback that Docker makes by itself deletes the previous spec.
-    was_written = reading.previous_spec is not None or reading.is_rollback
-    return was_written and len(live) > 1 and any(task["Spec"].get("Placement") == placement for task in live)
 
 
 def find_undo(reading: ServiceReading) -> Json | None:
@@ -171,17 +165,6 @@ def is_restored(reading: ServiceReading) -> bool:
     return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
 
 
-def may_roll_back_to_probe(reading: ServiceReading) -> bool:
-    """Return whether the spec after a probe starts a replica. If that fails, Docker may bring the probe back."""
-    parts, live = reading.previous_parts, reading.live
-    if parts is None or parts.kind == EVICT or not is_restored(reading):
-        return False
-    if (reading.spec.get("UpdateConfig") or {}).get("FailureAction") != "rollback":
-        return False
-    starting = {task.get("Slot") for task in live} - {task.get("Slot") for task in live if is_running(task)}
-    return bool(starting) and reading.update_state in ("", "updating")
-
-
 def is_restore_paused(reading: ServiceReading, *, is_own: bool) -> bool:
     """Return whether a paused update only restores the spec before a move, so that a write may resume it.
 
@@ -193,3 +176,8 @@ def is_restore_paused(reading: ServiceReading, *, is_own: bool) -> bool:
     running, placement = filter(is_running, reading.live), reading.placement
     is_same = is_own or all(task["Spec"].get("Placement") == placement for task in running)
     return is_same and not reading.has_older_tasks and reading.is_safe_to_restore
+
+
+def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
+    """Return the nodes that take tasks."""
+    return [node.id for node in view.nodes() if api.node_takes_tasks(node)]

@@ -3,8 +3,9 @@
 import pytest
 from attached_swarm.small_swarms import HarmError, SmallSwarm
 
-from swarmlab.attached_swarm import mover, promises, replica_returns, spec_edits
+from swarmlab.attached_swarm import login_probe, mover, promises, replica_returns, spec_edits
 from swarmlab.attached_swarm.mirror import SwarmMirror
+from swarmlab.attached_swarm.move_attempt import MoveAttempt
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
 from swarmlab.manager.rebalancer import late_failures, plan_executor, rules
@@ -46,7 +47,7 @@ RULES = {
     "single replicas": ("the only replica moves", 6, (MoveRules, "allows", lambda *given: given[2] == "one-replica")),
     "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
     "long stops": ("two writers", 1, (promises, "LONGEST_GRACE", 10**18)),
-    "old tasks end first": ("two writers", 20, (mover, "is_old_task_stopping", _nothing)),
+    "old tasks end first": ("two writers", 20, (MoveAttempt, "is_old_task_stopping", _nothing)),
     "replicas return": ("a replica is not brought back", 14, (replica_returns, "_find_return", _nothing)),
     "delay": ("the delay does not hold", 14, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
     "monitor": ("the monitor does not hold", 29, (late_failures, "_FAILURES", ())),
@@ -54,7 +55,7 @@ RULES = {
     "no pause beside data": ("others are displaced", 167, (bystanders, "_is_displaced", _nothing)),
     "failures are kept": ("a failed move is repeated", 7, (RebalancerState, "with_failure", lambda state, **_: state)),
     "true results": ("the result is not true", 1, (PlanExecution, "set_begun", _as_planned)),
-    "logins": ("a needless restart", 7, (mover, "needs_probe", _nothing)),
+    "logins": ("a needless restart", 7, (login_probe, "needs_probe", _nothing)),
     "specs are restored": ("a spec is changed", 1, (spec_edits, "_restore_setting", lambda now, *_: now)),
     "reservations": ("a bystander is stopped (enforcer)", 5, (bystanders, "_find_overbooked", lambda *_: ())),
     "constraints": ("a bystander is stopped (enforcer)", 0, (bystanders, "_find_misplaced", lambda *_: ())),
