@@ -89,8 +89,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm import copied_updates, move_checks, side_effects
-from swarmlab.attached_swarm.copied_updates import RevertedUpdate
+from swarmlab.attached_swarm import move_checks, side_effects
 from swarmlab.attached_swarm.login_probe import LoginFacts
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
@@ -114,12 +113,12 @@ from swarmlab.attached_swarm.mover_messages import (
     WriteService,
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
-from swarmlab.attached_swarm.reading import ServiceReading, is_running
+from swarmlab.attached_swarm.reading import ServiceReading
+from swarmlab.attached_swarm.repair import UPDATE_TIMEOUT, is_deployed_during_move
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.service_move import (
     MoveState,
     ServiceMove,
-    has_held,
     report_begin,
     report_detours,
     report_end,
@@ -128,23 +127,12 @@ from swarmlab.attached_swarm.service_move import (
     report_side_effects,
     report_unwatched_stops,
 )
-from swarmlab.attached_swarm.spec_edits import find_label, read_label, to_digest, to_owner_spec
-from swarmlab.attached_swarm.temporary_specs import (
-    find_open_nodes,
-    find_release,
-    find_repair,
-    find_undo,
-    is_restore_paused,
-    is_restored,
-    to_evict_spec,
-    to_parked_spec,
-)
+from swarmlab.attached_swarm.side_effects import find_move_nodes
+from swarmlab.attached_swarm.temporary_specs import find_open_nodes, to_evict_spec
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
 from swarmlab.manager.bystanders import find_bystander
 from swarmlab.manager.moves import (
-    MOVE_TIMEOUT,
     REBALANCER,
-    STOP_FIRST,
     TASK_GONE,
     TASKS_CHANGED,
     MoveEnded,
@@ -166,8 +154,6 @@ MARKED_INTERVAL, POLL_INTERVAL = api.Duration(api.SECOND // 10), api.Duration(ap
 POLL_BACKOFF = 16
 #: Pause after an error, and while others update the service.
 RETRY_INTERVAL = api.Duration(5 * api.SECOND)
-#: If the owner updates a service during a move, one new task has this time to run before the update goes on.
-UPDATE_TIMEOUT = api.Duration(api.MINUTE)
 #: A busy manager may miss the moment in which the source is marked. Then the move is tried again.
 TRIES = 3
 
@@ -343,7 +329,7 @@ class SwarmMover:
         moving.is_busy = False
         moving.logins.on_written(has_failed=bool(event.error))
         if event.error and moving.state == MoveState.RESTORING:
-            moving.has_restored = False  # Another write may have restored the spec, with a new login.
+            moving.repair.has_restored = False  # Another write may have restored the spec, with a new login.
         attempt = moving.attempt if moving.state == MoveState.FOLLOWING else None
         if attempt and event.overtaken:
             self._return_to_waiting(moving, now)
@@ -364,7 +350,7 @@ class SwarmMover:
         self._marks.release(moving.id, now)
         if moving.attempt is not None:
             self._marks.check_later(moving.attempt.pop_unchecked(), now)
-        moving.state, moving.attempt, moving.updated_since = MoveState.WAITING, None, None
+        moving.state, moving.attempt, moving.repair.updated_since = MoveState.WAITING, None, None
         moving.failed_target = api.NodeId("")
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
@@ -419,33 +405,25 @@ class SwarmMover:
     # --- the states
 
     def _wait(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
-        if due := copied_updates.find_due_write(reading):
+        if step := moving.repair.repeat_update(reading, now):
             yield from report_refusal(moving, _UPDATING)
-            if moving.repetition.follow_due(reading, now):
-                yield Write(due)
-            else:
-                self._read_later(moving, now, now)
+            yield step
             return
         yield from report_detours(self._view, moving, reading)
-        repeat, is_lost = moving.repetition.follow(reading, now)
+        repeat, is_lost = moving.repair.repetition.follow(reading, now)
         if is_lost:
             yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(reading.name)))
         if reading.label is not None:
             yield from report_refusal(moving, TASKS_CHANGED)
             yield from report_unwatched_stops(self._view, moving, reading.spec, reading)
             moving.adopt(self._view, reading, now)
-        elif repeat is not None and moving.repetition.reverted is not None:
+        elif repeat is not None:
             yield from report_refusal(moving, _UPDATING)
-            is_late = now > api.after(moving.repetition.reverted.at, UPDATE_TIMEOUT)
-            if is_late or copied_updates.has_converged(reading):
-                parked = to_parked_spec(reading, (node.id for node in self._view.nodes()), repeat)
-                yield Write(parked)
-            else:
-                self._read_later(moving, now, now)
+            yield moving.repair.park_update(self._view, reading, repeat, now)
         elif step := moving.returns.next_step(self._view, reading, now):
             yield step
         elif reading.has_remains and not (
-            moving.logins.has_passed and moving.request is not None and moving.has_written
+            moving.logins.has_passed and moving.request is not None and moving.repair.has_written
         ):
             yield from self._remove_remains(moving, reading, now)
         elif moving.request is None and now < moving.monitored_until:
@@ -466,27 +444,16 @@ class SwarmMover:
         self, moving: ServiceMove, reading: ServiceReading, now: api.Instant
     ) -> Iterator[Step | Effect]:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
-        spec, before = find_repair(reading), reading.previous_spec
-        parts = read_label(before or {})
-        is_deployed = parts is not None and parts.digest not in ("", to_digest(reading.spec["TaskTemplate"]))
-        if is_restore_paused(reading, is_own=moving.has_restored):
-            spec = reading.spec
-        # A new leader calls an update complete before its task runs. The owner may still need the rollback.
-        is_unproven = is_deployed and bool(live := reading.live) and not any(map(is_running, live))
-        if spec is not None and is_unproven:  # That may last for ever, so the process does not wait for it.
-            moving.has_written = False
-        if spec is None or is_unproven:
-            moving.has_restored &= is_restored(reading) and reading.update_state == "updating"
+        step = moving.repair.remove_remains(reading, now)
+        if isinstance(step, Wait):
             yield from report_refusal(moving, _UPDATING)
-            is_awaited = moving.has_written or moving.has_restored
-            self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if is_awaited else RETRY_INTERVAL))
-        elif self._marks.written & side_effects.find_move_nodes(before, reading):
-            self._read_later(moving, now, now)
+        elif self._marks.written & find_move_nodes(reading.previous_spec, reading):
+            step = Wait(now)
         else:
-            yield from report_unwatched_stops(self._view, moving, before, reading)
-            if is_deployed:
+            yield from report_unwatched_stops(self._view, moving, reading.previous_spec, reading)
+            if is_deployed_during_move(reading):
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
-            yield Write(spec)
+        yield step
 
     def _begin(
         self, moving: ServiceMove, move: Move, reading: ServiceReading, now: api.Instant
@@ -593,43 +560,11 @@ class SwarmMover:
             moving.state = MoveState.RESTORING
 
     def _restore(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
-        attempt, label = moving.attempt, reading.label
-        assert attempt is not None, "an attempt has ended"
-        assert attempt.ended_at is not None, "an attempt has ended"
-        is_late = now > api.after(attempt.ended_at, UPDATE_TIMEOUT)
-        reverted = copied_updates.to_reverted_spec(reading)
-        if not is_late and attempt.order == STOP_FIRST and attempt.is_old_task_stopping(self._view, reading):
-            self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
-        elif attempt.needs_rewrite(reading):
-            yield Write(reading.spec)
-        elif label is None or label != attempt.label:
-            moving.state = MoveState.SETTLING
-        elif good := copied_updates.find_cancelled(reading):
-            yield Write(good)
-        elif reverted and not has_held(self._view, moving, reading, now):
-            # The new task of the move may still start. It gets as long as it would without the update.
-            is_stuck = now > api.after(attempt.ended_at, MOVE_TIMEOUT)
-            is_safe = is_stuck or reading.with_spec(reverted).is_safe_to_restore
-            if is_safe and copied_updates.find_first_updated(reading) is None:
-                moving.repetition.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(reading.spec))
-                yield Write(reverted)
-            else:
-                self._read_later(moving, now, now)
-        elif not is_late and reading.is_safe_to_restore and (release := find_release(reading)):
-            if reading.update_state:
-                attempt.label = find_label(release)
-                yield Write(release)
-            else:  # SwarmKit has yet to act on the last write.
-                self._read_later(moving, now, now)
-        # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
-        elif reading.is_safe_to_restore or (is_late and reading.has_older_tasks):
-            moving.has_restored = True
-            yield Write(find_repair(reading) or {})
-        elif (undo := find_undo(reading)) is not None:
-            attempt.label = find_label(undo)
-            yield Write(undo)
+        assert moving.attempt is not None, "an attempt has ended"
+        if step := moving.repair.restore(self._view, reading, moving.attempt, now):
+            yield step
         else:
-            self._read_later(moving, attempt.ended_at, now)
+            moving.state = MoveState.SETTLING
 
     def _settle(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         attempt = moving.attempt

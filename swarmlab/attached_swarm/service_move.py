@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
-from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
 from swarmlab.attached_swarm.login_probe import LoginFacts, LoginProbe
 from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, Write
 from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
+from swarmlab.attached_swarm.repair import SpecRepair
 from swarmlab.attached_swarm.replica_returns import ReplicaReturn, ReplicaReturns
 from swarmlab.attached_swarm.side_effects import find_move_nodes
 from swarmlab.attached_swarm.spec_edits import PROBE, RETURN, Json
@@ -23,7 +23,6 @@ from swarmlab.docker_json import TaskReader
 from swarmlab.manager.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
-    MOVE_TIMEOUT,
     MOVED,
     REBALANCER,
     STOP_FIRST,
@@ -76,15 +75,9 @@ class ServiceMove(Struct):
     is_busy: bool = False
     #: The request waits for the marks of others.
     needs_turn: bool = False
-    #: This instance has written a temporary spec.
-    has_written: bool = False
-    #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
-    has_restored: bool = False
+    repair: SpecRepair = field(default_factory=SpecRepair)
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
-    #: Since when the first task of an update that has copied the temporary spec runs.
-    updated_since: api.Instant | None = None
-    repetition: UpdateRepetition = field(default_factory=UpdateRepetition)
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
@@ -105,7 +98,7 @@ class ServiceMove(Struct):
         if write.attempt is not None:
             self.follow(write.attempt)
             if not write.rolls_back:
-                self.has_written, self.excluded = True, reading.with_spec(write.spec).excluded
+                self.repair.has_written, self.excluded = True, reading.with_spec(write.spec).excluded
 
     def adopt(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> None:
         """Follow a temporary spec that another instance has written, or that a rollback has brought back."""
@@ -133,26 +126,14 @@ class ServiceMove(Struct):
     @property
     def is_idle(self) -> bool:
         """Whether nothing is left to do, unless it has to wait for an update by the owner."""
-        is_moving = self.is_busy or self.attempt or self.request or self.has_written or self.has_restored
-        return not (is_moving or self.returns.moves or self.repetition.reverted or self.repetition.due)
-
-
-def has_held(view: Snapshot, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> bool:
-    """Return whether the first task of a copied update has run for the monitor, or was awaited for too long."""
-    first, owners = find_first_updated(reading), view.service(moving.id)
-    moving.updated_since = (moving.updated_since or now) if first is not None and is_running(first) else None
-    if first is None or owners is None or moving.attempt is None:
-        return False
-    monitor = api.update_config(owners.spec).monitor or api.Duration(0)
-    has_run = moving.updated_since is not None and now >= api.after(moving.updated_since, monitor)
-    return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
+        return self.repair.is_idle and not (self.is_busy or self.attempt or self.request or self.returns.moves)
 
 
 def report_unwatched_stops(
     view: Snapshot, moving: ServiceMove, spec: Json | None, reading: ServiceReading
 ) -> Iterator[Effect]:
     """Report what the move with this spec has stopped, if another instance has made it."""
-    if not moving.has_written and not load_state(view).halted:
+    if not moving.repair.has_written and not load_state(view).halted:
         for task in side_effects.find_unwatched_stops(view, spec, reading):
             yield from report_stop(view, task, side_effects.NODE_WRITTEN)
 

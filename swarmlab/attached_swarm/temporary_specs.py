@@ -165,19 +165,6 @@ def is_restored(reading: ServiceReading) -> bool:
     return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
 
 
-def is_restore_paused(reading: ServiceReading, *, is_own: bool) -> bool:
-    """Return whether a paused update only restores the spec before a move, so that a write may resume it.
-
-    `is_own`: this instance has made the write that restores it.
-    """
-    if reading.update_state != "paused" or not is_restored(reading):
-        return False
-    # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
-    running, placement = filter(is_running, reading.live), reading.placement
-    is_same = is_own or all(task["Spec"].get("Placement") == placement for task in running)
-    return is_same and not reading.has_older_tasks and reading.is_safe_to_restore
-
-
 def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
     """Return the nodes that take tasks."""
     return [node.id for node in view.nodes() if api.node_takes_tasks(node)]
