@@ -104,8 +104,6 @@ class MoveAttempt(ABC):
         self.why: api.Reason | None = None
         self.scope: FailureScope = ""
         self._earlier_tasks = {task["ID"] for task in reading.tasks}
-        #: {id: task} of those before the write, or during the mark. Docker may delete a task soon after its end.
-        self.known_tasks = {task["ID"]: task for task in reading.tasks}
 
     @abstractmethod
     def follow(self, reading: ServiceReading, now: api.Instant) -> None:
@@ -230,31 +228,9 @@ class TaskEviction(MoveAttempt):
         #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
         self._spec: Json | None = None
         self._both_run_since: api.Instant | None = None
-        self._was_marked = True
-        #: The tasks that a failure or a drain of the source may have stopped; and those that were seen to stop before.
-        self.lost_tasks: set[str] = set()
-        self._stopped_tasks: set[str] = set()
-
-    def on_source_lost(self) -> None:
-        self.lost_tasks |= self.known_tasks.keys() - self._stopped_tasks
-
-    def remember(self, reading: ServiceReading, *, is_marked: bool) -> None:
-        """Update `known_tasks`, and find the new task.
-
-        A task that appears later than the first reading after the mark is not the move's.
-        """
-        # After an election, nodes report their ended tasks again, which overwrites the time of the end.
-        ended = {key: task for key, task in self.known_tasks.items() if has_stopped(task) and not find_live([task])}
-        self.known_tasks |= {
-            task["ID"]: task for task in reading.tasks if self._was_marked or task["ID"] in self.known_tasks
-        }
-        self.known_tasks |= ended
-        self._stopped_tasks = self.known_tasks.keys() - reading.live_ids
-        self._was_marked &= is_marked
-        self._find_new(reading)
 
     def follow(self, reading: ServiceReading, now: api.Instant) -> None:
-        self._find_new(reading)
+        self.find_new(reading)
         new, live = self.take_new(reading), reading.live
         if self.target and self.target == self.source:
             self.end(now, _SAME_NODE, "target")
@@ -273,7 +249,7 @@ class TaskEviction(MoveAttempt):
         if self.ended_at is None and self._has_lost_old_task(reading):
             self.end(now, api.Reason("other", "the old task ended meanwhile"))
 
-    def _find_new(self, reading: ServiceReading) -> None:
+    def find_new(self, reading: ServiceReading) -> None:
         """Find the task that the update has created. One that follows a failure is a restart."""
         failed = {task["ID"] for task in reading.tasks if task["Status"]["State"] in FAILURES}
         slots = {slot for slot, old in self._leaving.items() if old not in failed}

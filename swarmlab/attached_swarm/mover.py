@@ -84,12 +84,12 @@ keep it and stop the old one. So it may if the owner changes the service while t
 node whose id is excluded, SwarmKit stops the old task before the new one runs.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm import move_checks, side_effects
+from swarmlab.attached_swarm import move_checks
 from swarmlab.attached_swarm.login_probe import LoginFacts
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
@@ -122,13 +122,10 @@ from swarmlab.attached_swarm.service_move import (
     report_begin,
     report_detours,
     report_end,
-    report_further_stops,
     report_refusal,
-    report_side_effects,
-    report_unwatched_stops,
 )
-from swarmlab.attached_swarm.side_effects import find_move_nodes
 from swarmlab.attached_swarm.temporary_specs import find_open_nodes, to_evict_spec
+from swarmlab.attached_swarm.tripwire import Tripwire, find_move_nodes, report_unwatched_stops
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
 from swarmlab.manager.bystanders import find_bystander
 from swarmlab.manager.moves import (
@@ -208,10 +205,7 @@ class SwarmMover:
                 self._view = view
             case Committed(view, changes):
                 self._view = view
-                for each in self._services.values():
-                    each.check_source(view)
-                written = self._marks.written.union(*(each.overlay_nodes for each in self._services.values()))
-                yield from report_side_effects(self._view, self._services, written, changes, now)
+                yield from self._on_changes(changes, now)
             case MovesRequested(moves):
                 yield PostEvent(REBALANCER, MovesQueued(tuple(move.task for move in moves)))
                 for move in moves:
@@ -247,6 +241,15 @@ class SwarmMover:
                 for key in self._readings.pop_due(now):
                     yield from self._read(api.ServiceId(key)) if key != _MARKS_KEY else ()
 
+    def _on_changes(self, changes: Iterable[api.Change], now: api.Instant) -> Iterator[Effect]:
+        for each in self._services.values():
+            each.tripwire.check_source(self._view)
+        written = self._marks.written.union(*(each.overlay_nodes for each in self._services.values()))
+        for change in changes:
+            if isinstance(change.object, api.Task):
+                moving = self._services.get(change.object.service_id)
+                yield from (moving.tripwire if moving else Tripwire()).on_change(self._view, change, written, now)
+
     def _move_of(self, service: api.ServiceId) -> ServiceMove:
         if service not in self._services:
             logins = self._lasting_logins.pop(service, LoginFacts())
@@ -261,7 +264,7 @@ class SwarmMover:
         moving = self._move_of(task.service_id)
         moving.request = replace(move, service=task.service_id, slot=task.slot, source=task.node_id)
         moving.planned_tasks = {each.id for each in self._view.tasks_of(task.service_id) if is_live(each)}
-        moving.tries, moving.side_effect = 0, ""
+        moving.tries, moving.tripwire.side_effect = 0, ""
         yield from self._read(moving.id)
 
     # --- reading and writing
@@ -351,6 +354,7 @@ class SwarmMover:
         if moving.attempt is not None:
             self._marks.check_later(moving.attempt.pop_unchecked(), now)
         moving.state, moving.attempt, moving.repair.updated_since = MoveState.WAITING, None, None
+        moving.tripwire.end_watch()
         moving.failed_target = api.NodeId("")
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
@@ -360,7 +364,6 @@ class SwarmMover:
             yield from self._on_unreadable(moving, read, now)
             return
         reading = ServiceReading(read.data, read.tasks)
-        moving.excluded = reading.excluded
         moving.logins.on_read(reading)
         if moving.attempt is not None and (error := moving.attempt.pop_write_error(reading)):
             self._return_to_waiting(moving, now)
@@ -368,13 +371,7 @@ class SwarmMover:
             yield from report_refusal(
                 moving, api.Reason("other", "the service cannot be written: {}", (error,)), "service"
             )
-        if isinstance(attempt := moving.attempt, TaskEviction):
-            attempt.remember(
-                reading, is_marked=self._marks.holder == moving.id or self._marks.is_marked(attempt.source)
-            )
-        if side_effects.is_cut_short(self._view, reading, moving.attempt):
-            name = reading.name
-            yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
+        yield from moving.tripwire.on_read(self._view, reading, self._marks)
         rules = {
             MoveState.WAITING: self._wait,
             MoveState.MARKING: self._refill if moving.failed_target else self._evict,
@@ -415,7 +412,8 @@ class SwarmMover:
             yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(reading.name)))
         if reading.label is not None:
             yield from report_refusal(moving, TASKS_CHANGED)
-            yield from report_unwatched_stops(self._view, moving, reading.spec, reading)
+            if not moving.repair.has_written:
+                yield from report_unwatched_stops(self._view, reading.spec, reading)
             moving.adopt(self._view, reading, now)
         elif repeat is not None:
             yield from report_refusal(moving, _UPDATING)
@@ -450,7 +448,8 @@ class SwarmMover:
         elif self._marks.written & find_move_nodes(reading.previous_spec, reading):
             step = Wait(now)
         else:
-            yield from report_unwatched_stops(self._view, moving, reading.previous_spec, reading)
+            if not moving.repair.has_written:
+                yield from report_unwatched_stops(self._view, reading.previous_spec, reading)
             if is_deployed_during_move(reading):
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
         yield step
@@ -464,7 +463,7 @@ class SwarmMover:
                 return
             attempt = TaskRemoval(reading, now, move)
             attempt.overlay_nodes, moving.is_busy = tuple(self._find_overlays(move)), True
-            moving.follow(attempt)
+            moving.follow(attempt, reading)
             yield RemoveTask(moving.id, move.task)
         elif probe := moving.logins.find_probe(self._view, reading, now, is_for_return=False):
             yield probe
@@ -576,10 +575,10 @@ class SwarmMover:
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
             self._read_later(moving, now, now)
             return
+        yield from moving.tripwire.report_further_stops(self._view, reading, moving.returns, now)
         self._return_to_waiting(moving, now)
-        yield from report_further_stops(self._view, moving, attempt, reading, now)
         if attempt.conclude(moving.returns) and (
-            attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect
+            attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.tripwire.side_effect
         ):
             yield from report_end(self._view, moving, attempt, reading, now)
 
@@ -597,7 +596,7 @@ class SwarmMover:
     # --- facts
 
     def _excluded_nodes(self) -> set[api.NodeId]:
-        return {each.excluded for each in self._services.values()}
+        return {each.tripwire.excluded for each in self._services.values()}
 
     def _find_overlays(self, move: Move) -> dict[api.NodeId, str]:
         return move_checks.find_overlays(

@@ -8,7 +8,7 @@ from interop import stock_limits
 from interop.stock_invariants import Excuse
 from msgspec.structs import replace
 
-from swarmlab.attached_swarm import copied_updates, promises, side_effects, spec_edits
+from swarmlab.attached_swarm import copied_updates, promises, spec_edits, tripwire
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.manager import bystanders
@@ -75,7 +75,7 @@ RULES = {
     "specs are restored": ("something is left", 14, (spec_edits, "_restore_setting")),
     "late failures": ("a replica is lost", 14, (past_moves, "find_held_moves")),
     "failures after a kill": ("a replica is lost", 43, (past_moves, "find_lost_replicas")),
-    "rollbacks are reported": ("a stop is not reported", 153, (side_effects, "is_cut_short")),
+    "rollbacks are reported": ("a stop is not reported", 153, (tripwire, "is_cut_short")),
 }
 
 

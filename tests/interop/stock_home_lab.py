@@ -21,7 +21,7 @@ from interop.stock_harm import import_image
 from interop.stock_stage import Attached, Stage, attached
 from interop.stock_swarm import IMAGE, StockSwarm
 
-from swarmlab.attached_swarm.side_effects import CUT_SHORT
+from swarmlab.attached_swarm.tripwire import CUT_SHORT
 
 #: GiB of the workers.
 MEMORY = (4, 16, 8)
