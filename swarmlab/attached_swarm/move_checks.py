@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 from swarmlab import api
 from swarmlab.attached_swarm.promises import find_objection, is_removable
 from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.service_move import ServiceMove
+from swarmlab.attached_swarm.service_move import MoveRequest
 from swarmlab.manager.bystanders import (
     explain_node_write,
     explain_pause,
@@ -66,20 +66,19 @@ def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) 
     return explain_pause(view, move.source, find_displaced(view, move.source) - {move.service})
 
 
-def check_request(view: Snapshot, moving: ServiceMove, reading: ServiceReading, *, removes: bool) -> api.Reason | None:
+def check_request(view: Snapshot, request: MoveRequest, reading: ServiceReading, *, removes: bool) -> api.Reason | None:
     """Return why the request must not begin after this reading of its service; None if it may."""
-    move = moving.request
-    assert move is not None, "only a request is checked"
+    move = request.move
     if blocked := load_state(view).blocking_reason:
         return api.Reason("other", "{}", (blocked,))
     # The spec for rollbacks may be that of the probe.
     if why := find_objection(ServiceReading({**reading.service, "PreviousSpec": None}, reading.tasks), removes=removes):
         return why
-    if reading.live_ids != moving.planned_tasks:
+    if reading.live_ids != request.planned_tasks:
         return TASKS_CHANGED
     if not api.node_takes_tasks(view.node(move.to)):
         return api.Reason("target", "the target takes no tasks")
-    owners = view.service(moving.id)
+    owners = view.service(reading.id)
     if owners is not None and not removes and (why := find_misplaced_sibling(view, owners, move.source)):
         return why
     return NOT_ALONE if move.releases and reading.count_on(move.source) > 1 else None

@@ -5,9 +5,9 @@ at any time, a write may fail after it has happened, and this program may be kil
 
 **The idea.** After a change of a service's placement, SwarmKit replaces the tasks whose nodes no longer fit. So the
 mover writes a temporary spec that excludes the source, steers the new task to the target, and waits a day between two
-tasks (`spec_edits`). SwarmKit replaces one task. The mover follows that (`move_attempt`), and restores the owner's
-spec. If that exclusion could stop a task too early, it marks the source, and excludes the mark instead (`node_marks`).
-With SwarmKit's control socket, a move that stops first may remove its task instead.
+tasks (`temporary_specs`). SwarmKit replaces one task. The mover follows that, and restores the owner's spec. If that
+exclusion could stop a task too early, it marks the source, and excludes the mark instead (`node_marks`). With
+SwarmKit's control socket, a move that stops first may remove its task instead.
 
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
 such as an update under way (`move_checks`). There are three temporary specs: `EVICT` makes the move, `RETURN` brings a
@@ -15,65 +15,39 @@ replica back after a failed one, and `PROBE` finds out whether a changed registr
 keeps the spec before the last write for rollbacks, so the mover has to replace a temporary spec there, too. An update
 by the owner may copy a temporary spec; `copied_updates` has the way out.
 
-**The states.** A move without trouble goes from `WAITING` through `MARKING`, `FOLLOWING`, `RESTORING` and `SETTLING`
-back to `WAITING`. Each service is in one `MoveState`. A step begins with a reading of the service and its tasks, or
-with the result of a request. In each state, the first row that applies is taken; if none does, the service is read
-again later.
+**The parts.** Rules return a `Step`, and `SwarmMover._carry_out` makes all writes of services.
 
-| state | event, or what the reading shows | the mover | next state |
-|---|---|---|---|
-| any | the service is gone | ends the request, forgets the service | `WAITING` |
-| `WAITING` | the service cannot be read | refuses the request | `WAITING` |
-| | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
-| | an update that was taken back | refuses the request, repeats the update | `WAITING` |
-| | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it: `replica_returns` | `FOLLOWING` |
-| | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
-| | a temporary spec for rollbacks, and a deployment that is unfinished | refuses the request | `WAITING` |
-| | a temporary spec for rollbacks | writes the spec again | `WAITING` |
-| | no request, and no task to monitor | forgets the service; with `needs_plan`, `PlanOutdated` | `WAITING` |
-| | an objection to the request | refuses it | `WAITING` |
-| | a request whose task can be removed | removes the task | `FOLLOWING` |
-| | a request, and tasks whose login may be old | writes `PROBE` | `FOLLOWING` |
-| | a request whose turn it is | reads the source | `MARKING` |
-| `MARKING` | the source or the service cannot be read | refuses the request | `WAITING` |
-| | a write of the source or the target would disturb a task | refuses the request | `WAITING` |
-| | a mark is needed | marks the source | `MARKING` |
-| | the node cannot be marked | refuses the request | `WAITING` |
-| | the target of a failed move is marked | rolls back to the same spec | `FOLLOWING` |
-| | another mark, a new spec, or an objection | gives up its mark | `WAITING` |
-| | anything else | writes `EVICT` | `FOLLOWING` |
-| `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
-| | the write has failed, and has not happened | removes the mark, refuses the request | `WAITING` |
-| | a task has come or gone during the probe for a return | writes `PROBE` again | `FOLLOWING` |
-| | the probe has passed, and a replica that is to return has no node | writes `RETURN` | `FOLLOWING` |
-| | the attempt has succeeded, or never will | removes the mark, reports any `MoveBegun` | `RESTORING` |
-| | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
-| `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
-| | its own rollback has ended | writes the spec again, which clears that status | `RESTORING` |
-| | Docker could roll back to a probe | writes the spec again at once | `RESTORING` |
-| | the temporary spec is gone, or is another one | | `SETTLING` |
-| | a rollback has brought a copied update back | writes the last good spec | `RESTORING` |
-| | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
-| | several tasks find no node because of the temporary spec | writes a spec that replaces one | `RESTORING` |
-| | no running task stops because of the write | writes the owner's spec | `RESTORING` |
-| | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
-| `SETTLING` | one task in each slot, and the written nodes were read again | reports `MoveEnded` | `WAITING` |
-| | a temporary spec, or a timeout | reports `MoveEnded` | `WAITING` |
+| module | its question |
+|---|---|
+| `reading` | What does Docker show? |
+| `move_attempt`, `login_probe`, `replica_returns` | What has come of a write, and what follows it? |
+| `repair` | Which write leads back to the owner's spec? |
+| `tripwire` | Has another task stopped? |
+| this one | Whose turn is it? It keeps the requests, the timers and the marks. |
+
+**The states.** Each reading of a service goes to the method of its `MoveState`.
+
+| state | method | lasts until |
+|---|---|---|
+| `WAITING` | `_wait` | an attempt begins, or it is the service's turn to mark a node |
+| `MARKING_SOURCE` | `_evict` | the source is read, and marked if need be; then `EVICT` is written |
+| `MARKING_TARGET` | `_refill` | the target of a failed move is marked; then a rollback fills its slot |
+| `FOLLOWING` | `_follow` | the attempt has ended, and has no successor |
+| `RESTORING` | `_restore` | its temporary spec is gone |
+| `SETTLING` | `_settle` | each slot has one task, and the written nodes were read again |
 
 A request that has not ended when its service returns to `WAITING` begins again: after a probe, after an overtaken
 write, and up to `TRIES` times if SwarmKit has replaced no task.
 
 **Why it is correct.** The other tasks of the source survive, since that node is paused while it has the mark, and the
-mark goes as soon as the new task has a node. No move sets or removes a mark, or
-changes the overlay networks of a node, while a temporary spec excludes the id of that node. Each write of a spec names
-the version that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether
-the write has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what
-a killed one has begun, and two instances that follow the same move write the same specs. The owner's spec returns only
-if no running task then stops for one that does not run, or if an update by the owner has waited too long.
+mark goes as soon as the new task has a node. No move sets or removes a mark, or changes the overlay networks of a node,
+while a temporary spec excludes the id of that node. Each write of a spec names the version that was read, so it never
+overwrites a change by the owner. After an error, the next reading shows whether the write has happened. All that is
+needed to end a move is in the label of the temporary spec. So an instance ends what a killed one has begun, and two
+instances that follow the same move write the same specs.
 
-**The tripwire.** The swarm may change between a reading and a write. So the tasks of a node are read again after its
-last write. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
-The spec for rollbacks stays temporary until then. So the next instance knows which nodes a killed one had yet to read.
+The tasks of a node are read again after its last write, for the tripwire. The spec for rollbacks stays temporary until
+then. So the next instance knows which nodes a killed one had yet to read.
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading
@@ -117,6 +91,7 @@ from swarmlab.attached_swarm.reading import ServiceReading
 from swarmlab.attached_swarm.repair import UPDATE_TIMEOUT, is_deployed_during_move
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.service_move import (
+    MoveRequest,
     MoveState,
     ServiceMove,
     report_begin,
@@ -220,14 +195,14 @@ class SwarmMover:
             case StopMoves():
                 self._is_stopped = True
                 for each in self._services.values():
-                    yield from self._read(each.id) if each.needs_turn else ()
+                    yield from self._read(each.id) if each.request and each.request.needs_turn else ()
             case ServiceRead(service=service):
                 yield from self._on_read(self._services[service], event, now)
             case ServiceWritten(service=service):
                 yield from self._on_written(self._services[service], event, now)
             case NodeRead(node, "", error):
                 self._marks.on_checked(node, now, has_failed=bool(error) and self._view.node(node) is not None)
-            case NodeRead(service=service) if self._services[service].failed_target:
+            case NodeRead(service=service) if self._services[service].state == MoveState.MARKING_TARGET:
                 yield from self._on_target_read(self._services[service], event, now)
             case NodeRead(service=service):
                 yield from self._on_source_read(self._services[service], event, now)
@@ -256,15 +231,23 @@ class SwarmMover:
             self._services[service] = ServiceMove(service, logins, ReplicaReturns(logins))
         return self._services[service]
 
+    def _forget(self, moving: ServiceMove) -> Iterator[Effect]:
+        del self._services[moving.id]
+        self._readings.schedule(moving.id, None)
+        if lasting := moving.logins.to_lasting():
+            self._lasting_logins[moving.id] = lasting
+        if moving.needs_plan:
+            yield PostEvent(REBALANCER, PlanOutdated())
+
     def _accept(self, move: Move) -> Iterator[Effect]:
         task = self._view.task(move.task)
         if task is None or self._move_of(task.service_id).request is not None:
             yield PostEvent(REBALANCER, MoveEnded(move.task, TASK_GONE if task is None else TASKS_CHANGED))
             return
         moving = self._move_of(task.service_id)
-        moving.request = replace(move, service=task.service_id, slot=task.slot, source=task.node_id)
-        moving.planned_tasks = {each.id for each in self._view.tasks_of(task.service_id) if is_live(each)}
-        moving.tries, moving.tripwire.side_effect = 0, ""
+        move = replace(move, service=task.service_id, slot=task.slot, source=task.node_id)
+        moving.request = MoveRequest(move, {each.id for each in self._view.tasks_of(moving.id) if is_live(each)})
+        moving.tripwire.side_effect = ""
         yield from self._read(moving.id)
 
     # --- reading and writing
@@ -273,7 +256,9 @@ class SwarmMover:
         """Read the service now, unless a reading or a write is under way."""
         moving = self._move_of(service)
         if not moving.is_busy:
-            moving.is_busy, moving.needs_turn = True, False
+            moving.is_busy = True
+            if moving.request is not None:
+                moving.request.needs_turn = False
             self._readings.schedule(service, None)
             yield ReadService(service)
 
@@ -287,29 +272,6 @@ class SwarmMover:
             pause = min(max(POLL_INTERVAL, api.between(since, now) // POLL_BACKOFF), RETRY_INTERVAL)
         self._readings.schedule(moving.id, api.after(now, pause))
 
-    def _schedule_turn(self, now: api.Instant) -> None:
-        """Read the service whose move can be the first to begin, at that time."""
-        waiting = [(each.request, each.id) for each in self._services.values() if each.needs_turn and each.request]
-        times = [(at, key) for move, key in waiting if (at := self._free_at(move, now))]
-        if times:
-            at, key = min(times, key=lambda turn: turn[0])
-            self._readings.schedule(key, min(at, self._readings.time_of(key) or at))
-
-    def _free_at(self, move: Move, now: api.Instant) -> api.Instant | None:
-        """Return when the move may begin; None while another one is in its way."""
-        # A move that releases its room waits for the others.
-        others = (each for each in self._services.values() if not (each.request and each.request.releases))
-        if any(move.source in each.overlay_nodes for each in others):
-            return None
-        if takes_service_down(move, self._view) and any(each.is_stopped_by_others for each in self._services.values()):
-            return None
-        excluded = self._excluded_nodes() - {""}
-        if excluded and not excluded.isdisjoint(
-            move_checks.find_node_writes(self._view, move, self._find_overlays(move))
-        ):
-            return None
-        return self._marks.free_at(move.source, move.to, now)
-
     def _carry_out(
         self, moving: ServiceMove, reading: ServiceReading, step: Step | Effect, now: api.Instant
     ) -> Iterator[Effect]:
@@ -321,8 +283,7 @@ class SwarmMover:
                 self._read_later(moving, since, now)
             case MarkTarget(move):
                 if self._marks.free_at(move.to, move.source, now) == now and move.to not in self._excluded_nodes():
-                    moving.failed_target = move.to
-                    yield self._take_turn(moving, reading, move.to)
+                    yield self._take_turn(moving, reading, MoveState.MARKING_TARGET, move.to)
                 else:
                     self._read_later(moving, now, now)
             case _:
@@ -353,9 +314,7 @@ class SwarmMover:
         self._marks.release(moving.id, now)
         if moving.attempt is not None:
             self._marks.check_later(moving.attempt.pop_unchecked(), now)
-        moving.state, moving.attempt, moving.repair.updated_since = MoveState.WAITING, None, None
-        moving.tripwire.end_watch()
-        moving.failed_target = api.NodeId("")
+        moving.return_to_waiting()
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Make the next step of the service's move."""
@@ -374,7 +333,8 @@ class SwarmMover:
         yield from moving.tripwire.on_read(self._view, reading, self._marks)
         rules = {
             MoveState.WAITING: self._wait,
-            MoveState.MARKING: self._refill if moving.failed_target else self._evict,
+            MoveState.MARKING_SOURCE: self._evict,
+            MoveState.MARKING_TARGET: self._refill,
             MoveState.FOLLOWING: self._follow,
             MoveState.RESTORING: self._restore,
             MoveState.SETTLING: self._settle,
@@ -402,6 +362,7 @@ class SwarmMover:
     # --- the states
 
     def _wait(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
+        """Take the first that is open: a repetition, a temporary spec, a return, the remains, the request."""
         if step := moving.repair.repeat_update(reading, now):
             yield from report_refusal(moving, _UPDATING)
             yield step
@@ -420,19 +381,14 @@ class SwarmMover:
             yield moving.repair.park_update(self._view, reading, repeat, now)
         elif step := moving.returns.next_step(self._view, reading, now):
             yield step
-        elif reading.has_remains and not (
-            moving.logins.has_passed and moving.request is not None and moving.repair.has_written
-        ):
+        # After its own probe, the write for the request replaces the spec for rollbacks anyway.
+        elif reading.has_remains and not (moving.request and moving.logins.has_passed and moving.repair.has_written):
             yield from self._remove_remains(moving, reading, now)
         elif moving.request is None and now < moving.monitored_until:
-            self._read_later(moving, now, now)
+            yield Wait(now)
         elif moving.request is None:
-            if lasting := moving.logins.to_lasting():
-                self._lasting_logins[moving.id] = lasting
-            del self._services[moving.id]
-            self._readings.schedule(moving.id, None)
-            yield from [PostEvent(REBALANCER, PlanOutdated())] if moving.needs_plan else ()
-        elif why := self._find_objection(moving, moving.request, reading):
+            yield from self._forget(moving)
+        elif why := self._find_objection(moving.request, reading):
             yield from report_refusal(moving, why)
             yield from self._read(moving.id)
         else:
@@ -455,11 +411,13 @@ class SwarmMover:
         yield step
 
     def _begin(
-        self, moving: ServiceMove, move: Move, reading: ServiceReading, now: api.Instant
+        self, moving: ServiceMove, request: MoveRequest, reading: ServiceReading, now: api.Instant
     ) -> Iterator[Step | Effect]:
+        """Remove the task, test the logins, or take the turn to mark the source."""
+        move = request.move
         if self._removes(move, reading):
             if self._find_overlays(move) and self._free_at(move, now) != now:
-                moving.needs_turn = True
+                request.needs_turn = True
                 return
             attempt = TaskRemoval(reading, now, move)
             attempt.overlay_nodes, moving.is_busy = tuple(self._find_overlays(move)), True
@@ -468,71 +426,24 @@ class SwarmMover:
         elif probe := moving.logins.find_probe(self._view, reading, now, is_for_return=False):
             yield probe
         elif self._free_at(move, now) != now:
-            moving.needs_turn = True
+            request.needs_turn = True
         else:
             moving.logins.has_passed = True
-            yield self._take_turn(moving, reading, move.source)
-
-    def _take_turn(self, moving: ServiceMove, reading: ServiceReading, node: api.NodeId) -> Effect:
-        moving.state, moving.is_busy = MoveState.MARKING, True
-        moving.mark = f"{moving.id}.{reading.version}"
-        self._marks.take_turn(moving.id)
-        return ReadNode(node, moving.id)
-
-    def _on_target_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
-        """Mark the target of a failed move, if that disturbs no task."""
-        if read.error or find_bystander(self._view, read.node):
-            self._return_to_waiting(moving, now)
-            moving.is_busy = False
-            self._read_later(moving, now, now)
-        else:
-            yield self._marks.mark(read.node, moving.mark)
-
-    def _on_source_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
-        """Mark the source if that is needed, and disturbs no task."""
-        move = moving.request
-        assert move is not None, "only a request reads its source"
-        moving.needs_plan |= bool(read.error)
-        why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
-        if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move)):
-            self._return_to_waiting(moving, now)
-            yield from report_refusal(moving, why)
-        elif move_checks.marks_source(self._view, move):
-            yield self._marks.mark(move.source, moving.mark)
-            return
-        moving.is_busy, moving.mark = False, ""
-        yield from self._read(moving.id)
-
-    def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
-        moving.is_busy, moving.mark = False, event.mark
-        if event.mark:
-            # SwarmKit checks the tasks of a node after each change of it. That has to be over before the write.
-            self._read_later(moving, now, now)
-            return
-        if event.error:
-            yield Record("pause-failed", {"node": event.node, "error": event.error})
-            moving.returns.moves.clear()
-            yield from report_refusal(
-                moving, api.Reason("other", "its node cannot be marked: {}", (event.error,)), "service"
-            )
-        else:
-            self._marks.on_taken(now)
-        self._return_to_waiting(moving, now)
-        yield from self._read(moving.id)
+            yield self._take_turn(moving, reading, MoveState.MARKING_SOURCE, move.source)
 
     def _evict(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
-        move = moving.request
-        assert move is not None, "only a request marks a node"
+        request, move = moving.request, moving.move
+        assert request is not None, "only a request marks its source"
         # The removal of another instance's mark would stop all tasks on an excluded node.
         lacks_mark = not moving.mark and (reading.count_on(move.source) > 1 or self._marks.is_marked(move.source))
         is_changed = not moving.logins.has_passed or reading.label is not None
-        if lacks_mark or is_changed or self._find_objection(moving, move, reading):
+        if lacks_mark or is_changed or self._find_objection(request, reading):
             self._return_to_waiting(moving, now)
             return
         spec = to_evict_spec(reading, find_open_nodes(self._view), (move.source, move.to), move.order, moving.mark)
         attempt = TaskEviction(spec, reading, now, waits_for_room=move.releases)
         attempt.is_requested, attempt.overlay_nodes = True, tuple(self._find_overlays(move))
-        moving.tries += 1
+        request.tries += 1
         yield Write(spec, attempt)
 
     def _refill(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
@@ -552,7 +463,7 @@ class SwarmMover:
         if attempt.is_requested and attempt.target and not had_target:
             yield from report_begin(self._view, moving, attempt)
         if attempt.ended_at is None:
-            self._read_later(moving, attempt.begun_at, now)
+            yield Wait(attempt.begun_at)
         elif successor := attempt.find_successor(self._view, reading, moving.returns, now):
             yield successor
         else:
@@ -573,13 +484,12 @@ class SwarmMover:
         timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
         is_open = is_unchecked or bool(reading.doubled_slots)
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
-            self._read_later(moving, now, now)
+            yield Wait(now)
             return
         yield from moving.tripwire.report_further_stops(self._view, reading, moving.returns, now)
         self._return_to_waiting(moving, now)
-        if attempt.conclude(moving.returns) and (
-            attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.tripwire.side_effect
-        ):
+        has_tries = moving.request is not None and moving.request.tries < TRIES and not moving.tripwire.side_effect
+        if attempt.conclude(moving.returns) and not (attempt.why == NOTHING_REPLACED and has_tries):
             yield from report_end(self._view, moving, attempt, reading, now)
 
     def _awaits_check(
@@ -592,6 +502,76 @@ class SwarmMover:
             return True
         self._marks.check_later(attempt.pop_unchecked(), now)
         return not self._marks.written.isdisjoint((attempt.source, *moving.overlay_nodes))
+
+    # --- turns and marks
+
+    def _schedule_turn(self, now: api.Instant) -> None:
+        """Read the service whose move can be the first to begin, at that time."""
+        waiting = [each.move for each in self._services.values() if each.request and each.request.needs_turn]
+        times = [(at, move.service) for move in waiting if (at := self._free_at(move, now))]
+        if times:
+            at, key = min(times, key=lambda turn: turn[0])
+            self._readings.schedule(key, min(at, self._readings.time_of(key) or at))
+
+    def _free_at(self, move: Move, now: api.Instant) -> api.Instant | None:
+        """Return when the move may begin; None while another one is in its way."""
+        # A move that releases its room waits for the others.
+        others = (each for each in self._services.values() if not (each.request and each.move.releases))
+        if any(move.source in each.overlay_nodes for each in others):
+            return None
+        if takes_service_down(move, self._view) and any(each.is_stopped_by_others for each in self._services.values()):
+            return None
+        excluded = self._excluded_nodes() - {""}
+        if excluded and not excluded.isdisjoint(
+            move_checks.find_node_writes(self._view, move, self._find_overlays(move))
+        ):
+            return None
+        return self._marks.free_at(move.source, move.to, now)
+
+    def _take_turn(self, moving: ServiceMove, reading: ServiceReading, state: MoveState, node: api.NodeId) -> Effect:
+        moving.state, moving.is_busy, moving.mark = state, True, f"{moving.id}.{reading.version}"
+        self._marks.take_turn(moving.id)
+        return ReadNode(node, moving.id)
+
+    def _on_source_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
+        """Mark the source if that is needed, and disturbs no task."""
+        move = moving.move
+        moving.needs_plan |= bool(read.error)
+        why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
+        if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move)):
+            self._return_to_waiting(moving, now)
+            yield from report_refusal(moving, why)
+        elif move_checks.marks_source(self._view, move):
+            yield self._marks.mark(move.source, moving.mark)
+            return
+        moving.is_busy, moving.mark = False, ""
+        yield from self._read(moving.id)
+
+    def _on_target_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
+        """Mark the target of a failed move, if that disturbs no task."""
+        if read.error or find_bystander(self._view, read.node):
+            self._return_to_waiting(moving, now)
+            moving.is_busy = False
+            self._read_later(moving, now, now)
+        else:
+            yield self._marks.mark(read.node, moving.mark)
+
+    def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
+        moving.is_busy, moving.mark = False, event.mark
+        if event.mark:
+            # SwarmKit checks the tasks of a node after each change of it. That has to be over before the write.
+            self._read_later(moving, now, now)
+            return
+        if event.error:
+            yield Record("pause-failed", {"node": event.node, "error": event.error})
+            moving.returns.moves.clear()
+            yield from report_refusal(
+                moving, api.Reason("other", "its node cannot be marked: {}", (event.error,)), "service"
+            )
+        else:
+            self._marks.on_taken(now)
+        self._return_to_waiting(moving, now)
+        yield from self._read(moving.id)
 
     # --- facts
 
@@ -606,7 +586,7 @@ class SwarmMover:
     def _removes(self, move: Move, reading: ServiceReading) -> bool:
         return self._can_remove and move_checks.is_by_removal(self._view, move, reading)
 
-    def _find_objection(self, moving: ServiceMove, move: Move, reading: ServiceReading) -> api.Reason | None:
+    def _find_objection(self, request: MoveRequest, reading: ServiceReading) -> api.Reason | None:
         if self._is_stopped:
             return _STOPPED
-        return move_checks.check_request(self._view, moving, reading, removes=self._removes(move, reading))
+        return move_checks.check_request(self._view, request, reading, removes=self._removes(request.move, reading))

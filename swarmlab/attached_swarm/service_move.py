@@ -38,42 +38,53 @@ _DETOUR = "the target of its move could not take it"
 
 
 class MoveState(Enum):
-    """State of a service's move; `mover` has the table of transitions."""
+    """State of a service's move; `mover` describes each."""
 
     WAITING = auto()
-    MARKING = auto()
+    MARKING_SOURCE = auto()
+    MARKING_TARGET = auto()
     FOLLOWING = auto()
     RESTORING = auto()
     SETTLING = auto()
 
 
+class MoveRequest(Struct):
+    """A move that the rebalancer has ordered, until its end is reported."""
+
+    move: Move
+    #: The live tasks at the time of the request.
+    planned_tasks: set[str]
+    tries: int = 0
+    #: It waits for the marks of others.
+    needs_turn: bool = False
+
+
 class ServiceMove(Struct):
-    """The move of one service."""
+    """All that the mover stores about one service."""
 
     id: api.ServiceId
     logins: LoginFacts
     returns: ReplicaReturns
+    repair: SpecRepair = field(default_factory=SpecRepair)
+    tripwire: Tripwire = field(default_factory=Tripwire)
     state: MoveState = MoveState.WAITING
-    #: The move whose end is not reported yet, and the live tasks at the time of its request.
-    request: Move | None = None
-    planned_tasks: set[str] = field(default_factory=set)
-    tries: int = 0
-    #: An election, another instance's move or a like cause was in the way. Nothing else may lead to a new plan.
-    needs_plan: bool = False
-    #: In `MARKING`: the target of a failed move, which is marked while its slot is filled; empty: a request marks.
-    failed_target: api.NodeId = api.NodeId("")
+    request: MoveRequest | None = None
     #: What follows the last write, from `FOLLOWING` to `SETTLING`.
     attempt: MoveAttempt | None = None
-    #: The mark of the source, in `MARKING`; empty if it needs none.
+    #: The mark of the node, while that is being marked; empty if it needs none.
     mark: str = ""
     #: A reading or a write is under way.
     is_busy: bool = False
-    #: The request waits for the marks of others.
-    needs_turn: bool = False
-    repair: SpecRepair = field(default_factory=SpecRepair)
+    #: An election, another instance's move or a like cause was in the way. Nothing else may lead to a new plan.
+    needs_plan: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
-    tripwire: Tripwire = field(default_factory=Tripwire)
+
+    @property
+    def move(self) -> Move:
+        """The move of the request, for the steps that only a request takes."""
+        assert self.request is not None, "only a request takes this step"
+        return self.request.move
 
     @property
     def overlay_nodes(self) -> tuple[api.NodeId, ...]:
@@ -83,6 +94,10 @@ class ServiceMove(Struct):
         """Enter `FOLLOWING`."""
         self.state, self.attempt = MoveState.FOLLOWING, attempt
         self.tripwire.watch(attempt, reading)
+
+    def return_to_waiting(self) -> None:
+        self.state, self.attempt, self.repair.updated_since = MoveState.WAITING, None, None
+        self.tripwire.end_watch()
 
     def on_write(self, write: Write, reading: ServiceReading) -> None:
         """Store that this write is under way."""
@@ -134,16 +149,15 @@ def report_detours(view: Snapshot, moving: ServiceMove, reading: ServiceReading)
 
 def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:
     """End the request, if there is one, before it has begun."""
-    move, moving.request, moving.needs_turn = moving.request, None, False
-    if move is not None:
-        yield PostEvent(REBALANCER, MoveEnded(move.task, why, scope))
+    request, moving.request = moving.request, None
+    if request is not None:
+        yield PostEvent(REBALANCER, MoveEnded(request.move.task, why, scope))
 
 
 def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:
     """Report the task that SwarmKit has replaced and the node that it has chosen. Both may differ from the request."""
-    assert moving.request is not None, "the attempt is that of the request"
-    actual = _to_actual(moving.request, attempt)
-    yield PostEvent(REBALANCER, MoveBegun(moving.request.task, actual, attempt.new))
+    actual = _to_actual(moving.move, attempt)
+    yield PostEvent(REBALANCER, MoveBegun(moving.move.task, actual, attempt.new))
     yield _record(view, MOVE_BEGUN, actual, attempt)
 
 
@@ -151,8 +165,7 @@ def report_end(
     view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, reading: ServiceReading, now: api.Instant
 ) -> Iterator[Effect]:
     """Report what has happened, and clear the request. A move that was given up too late has happened."""
-    move, had_target = moving.request, attempt.target
-    assert move is not None, "the attempt is that of the request"
+    move, had_target = moving.move, attempt.target
     attempt.take_new(reading)
     if attempt.new and (not had_target or attempt.target != had_target):
         yield from report_begin(view, moving, attempt)
