@@ -16,6 +16,7 @@ from swarmlab.attached_kubernetes.workload_index import (
     ReplicaSet,
     WorkloadIndex,
     WorkloadObject,
+    find_selecting_groups,
 )
 from swarmlab.kubernetes.objects import Labels
 from swarmlab.manager.moves import (
@@ -268,7 +269,7 @@ class PromiseWriter:
                 self.mark_owner(replica_set.key)
         for service, pod in self._samples.items() if selecting else ():
             for labels in self._labels[service]:
-                groups = (selecting.get((pod.namespace, key), ()) for key in ("", *map("=".join, labels.items())))
+                groups = (selecting.get(key, ()) for key in find_selecting_groups(pod.namespace, labels))
                 if any(each.selects(labels) for group in groups for each in group):
                     self._stale[service] = None
 

@@ -339,6 +339,11 @@ class KindTable(Generic[_Object]):
             yield new
 
 
+def find_selecting_groups(namespace: str, labels: Labels) -> list[OwnerKey]:
+    """Return the `WorkloadObject.group` of all Services and budgets that may select a pod with these labels."""
+    return [(namespace, key) for key in ("", *map("=".join, labels.items()))]
+
+
 class WorkloadIndex:
     """The four kinds."""
 
@@ -371,7 +376,7 @@ class WorkloadIndex:
 
     def services_of(self, namespace: str, labels: Labels) -> list[KubernetesService]:
         """Return the Services that send requests to a pod with these labels, by name."""
-        found = (each for label in labels.items() for each in self.services.group((namespace, "=".join(label))))
+        found = (each for key in find_selecting_groups(namespace, labels) for each in self.services.group(key))
         return sorted((each for each in found if each.selects(labels)), key=lambda each: each.metadata.name)
 
     def budgets_of(self, namespace: str, labels: Labels) -> list[DisruptionBudget]:

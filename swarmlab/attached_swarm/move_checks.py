@@ -14,7 +14,6 @@ from swarmlab.manager.bystanders import (
     find_displaced,
     find_misplaced_sibling,
     has_siblings,
-    needs_mark,
 )
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import TASKS_CHANGED
@@ -46,22 +45,12 @@ def find_overlays(view: Snapshot, move: Move, moving: Collection[api.ServiceId])
     return {node: name for node, name in overlays.items() if name}
 
 
-def marks_source(view: Snapshot, move: Move) -> bool:
-    """Return whether the move needs a mark."""
-    return needs_mark(view, move.service, move.source, move.order)
-
-
-def find_node_writes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) -> dict[api.NodeId, str]:
-    """Return {node that is written for the move: the overlay network that causes this; empty: the mark does}."""
-    return {move.source: "", **overlays} if marks_source(view, move) else dict(overlays)
-
-
-def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) -> api.Reason | None:
-    """Return how the writes of nodes would disturb another task; None if they would not."""
-    for node, overlay in find_node_writes(view, move, overlays).items():
+def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str], *, marks: bool) -> api.Reason | None:
+    """Return how the writes of nodes would disturb another task; None if they would not. `marks`: the source."""
+    for node, overlay in ({move.source: "", **overlays} if marks else overlays).items():
         if effect := find_bystander(view, node):
             return explain_node_write(view, node, effect, overlay)
-    if not marks_source(view, move):
+    if not marks:
         return None
     return explain_pause(view, move.source, find_displaced(view, move.source) - {move.service})
 

@@ -102,7 +102,7 @@ from swarmlab.attached_swarm.service_move import (
 from swarmlab.attached_swarm.temporary_specs import find_open_nodes, to_evict_spec
 from swarmlab.attached_swarm.tripwire import Tripwire, find_move_nodes, report_unwatched_stops
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
-from swarmlab.manager.bystanders import find_bystander
+from swarmlab.manager.bystanders import find_bystander, needs_mark
 from swarmlab.manager.moves import (
     REBALANCER,
     TASK_GONE,
@@ -522,9 +522,9 @@ class SwarmMover:
         if takes_service_down(move, self._view) and any(each.is_stopped_by_others for each in self._services.values()):
             return None
         excluded = self._excluded_nodes() - {""}
-        if excluded and not excluded.isdisjoint(
-            move_checks.find_node_writes(self._view, move, self._find_overlays(move))
-        ):
+        if excluded and not excluded.isdisjoint(self._find_overlays(move)):
+            return None
+        if move.source in excluded and needs_mark(self._view, move.service, move.source, move.order):
             return None
         return self._marks.free_at(move.source, move.to, now)
 
@@ -538,10 +538,11 @@ class SwarmMover:
         move = moving.move
         moving.needs_plan |= bool(read.error)
         why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
-        if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move)):
+        marks = not why and needs_mark(self._view, move.service, move.source, move.order)
+        if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move), marks=marks):
             self._return_to_waiting(moving, now)
             yield from report_refusal(moving, why)
-        elif move_checks.marks_source(self._view, move):
+        elif marks:
             yield self._marks.mark(move.source, moving.mark)
             return
         moving.is_busy, moving.mark = False, ""

@@ -83,14 +83,8 @@ class TemporaryParts(api.Value, frozen=True):
 
     @property
     def temporary_settings(self) -> dict[str, Json]:
-        """The fields of these settings that the move sets.
-
-        After a deployment during the move, a rollback brings the temporary spec back, and replaces the tasks of the
-        source. It takes its order from that spec. If it stopped them first, their successors might find no node.
-        """
-        update = {"UpdateConfig": {**MOVE_UPDATE, "Order": self.order}}
-        starts_first = (self.kind, self.order) == (EVICT, START_FIRST)
-        return {**update, "RollbackConfig": {"Order": START_FIRST}} if starts_first else update
+        """The fields that the move sets in each of the `owner_settings`."""
+        return {"UpdateConfig": {**MOVE_UPDATE, "Order": self.order}, "RollbackConfig": {"Order": START_FIRST}}
 
 
 # --- temporary specs
@@ -105,9 +99,7 @@ def with_parts(service: Json, parts: TemporaryParts) -> Json:
         version=service["Version"]["Index"],
         update=_FOR_LATER_RELEASES,
         before=_FOR_LATER_RELEASES,
-        settings={
-            key: spec.get(key) for key in (("UpdateConfig",) if _runs_one_version(spec) else parts.temporary_settings)
-        },
+        settings={key: spec.get(key) for key in _choose_settings(spec, parts)},
         digest=parts.digest or to_digest(spec["TaskTemplate"]),
         placement_digest=parts.placement_digest or to_placement_digest(spec),
     )
@@ -120,9 +112,17 @@ def with_parts(service: Json, parts: TemporaryParts) -> Json:
     return spec
 
 
-def _runs_one_version(spec: Json) -> bool:
-    """Return whether the owner's updates never run two versions together. Then its rollbacks must not either."""
-    return spec["Mode"]["Replicated"]["Replicas"] == 1 and (spec.get("UpdateConfig") or {}).get("Order") != START_FIRST
+def _choose_settings(spec: Json, parts: TemporaryParts) -> tuple[str, ...]:
+    """Return the settings that the move changes. Its label stores this choice.
+
+    After a deployment during the move, a rollback brings the temporary spec back, and replaces the tasks of the source.
+    It takes its order from that spec. If it stopped them first, their successors might find no node. But if the owner's
+    updates never run two versions together, its rollbacks must not either.
+    """
+    is_single = spec["Mode"]["Replicated"]["Replicas"] == 1
+    runs_one_version = is_single and (spec.get("UpdateConfig") or {}).get("Order") != START_FIRST
+    starts_first = (parts.kind, parts.order) == (EVICT, START_FIRST) and not runs_one_version
+    return ("UpdateConfig", "RollbackConfig") if starts_first else ("UpdateConfig",)
 
 
 def _to_temporary_setting(key: str, parts: TemporaryParts) -> Json:
