@@ -5,6 +5,7 @@
 | no other task of the service | does not run | `RETURN`, which excludes the target |
 | another one, which an exclusion would stop | waits for its restart | none: Docker starts it |
 | | is given up by its restart policy | a rollback to the same spec, while the target is marked |
+| a job that has succeeded, which both writes would start again | does not run | none: its restart policy decides |
 
 During a rollback, SwarmKit fills each slot without a live task, whatever the restart policy says. If nodes take no
 moves, the spec for rollbacks first becomes one that excludes them. No spec can exclude a node that runs the service
@@ -38,6 +39,7 @@ from swarmlab.manager.bystanders import (
 )
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.moves import START_FIRST, STOP_FIRST
+from swarmlab.manager.rebalancer.late_failures import find_finished_jobs
 from swarmlab.manager.rebalancer.rules import is_closed
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
@@ -201,6 +203,9 @@ def _find_return(view: Snapshot, move: Move, reading: ServiceReading) -> Json | 
     strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
     if _is_deployed(move, reading, slot):
         return None  # A return would take the place of the owner's update, and of its rollback.
+    finished = {task.node_id for task in find_finished_jobs(view, reading.id).values()}
+    if any(task.get("NodeID") in finished for task in strays):
+        return None  # SwarmKit would also replace a job that has succeeded on the excluded node.
     # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
     is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
     home = _find_home(view, move, reading)
@@ -240,7 +245,7 @@ def _find_refill(view: Snapshot, moves: Collection[Move], reading: ServiceReadin
     lost = [move for move in moves if move.slot not in filled]
     if owners is None or not lost or len(filled) + len(lost) != reading.replicas:
         return None
-    if reading.is_updating or reading.has_older_tasks:
+    if reading.is_updating or reading.has_older_tasks or find_finished_jobs(view, reading.id):
         return None
     target = lost[0].to
     others = [node for node in _find_fitting(view, owners) if node.id != target]

@@ -205,6 +205,18 @@ def test_a_task_that_dies_before_the_cool_down_ends_fails_its_move(swarm, run, r
     assert ("0 of 2 moves made, 2 failed" in status, "not repeated: web to w2" in status) == (running == STAYED,) * 2
 
 
+@pytest.mark.parametrize("run", ["2s", "1m"], ids=["monitor", "cool-down"])
+@pytest.mark.parametrize("job", ["--restart-condition on-failure --publish 80:80", "--restart-delay 1h"])
+def test_a_moved_job_that_succeeds_has_not_failed_and_does_not_run_again(swarm, job, run):
+    cluster = crowded(swarm, f"{job} --label swarmlab.rebalance.allow=jobs", "mode=plan", replicas=2)
+    cluster.model("web", "nginx", exit_code=0, run=run)
+    join(cluster, "10s").type("rebalance apply")
+    cluster.pass_time("5m")
+    states = [task.status.state for task in cluster.view.tasks_of(cluster.service("web").id)]
+    assert (states.count(api.TaskState.COMPLETE), cluster.running("web")) == (1, {"w1": 1})
+    assert "not repeated" not in cluster.type("rebalance status")
+
+
 def test_a_replica_whose_restarts_are_used_up_returns_once_its_source_takes_tasks(swarm):
     cluster = crowded(swarm, "--restart-max-attempts 1", "mode=plan", replicas=2)
     cluster.model("web", "nginx", exit_code=1, run="30s")

@@ -495,7 +495,7 @@ class SwarmKitModel:
 
     def _has_succeeded(self, task: Json) -> bool:
         condition = task["Spec"].get("RestartPolicy", {}).get("Condition")
-        return (task["Status"]["State"], condition) == ("complete", "on-failure")
+        return task["Status"]["State"] == "complete" and condition in ("on-failure", "none")
 
     def _shut_down(self, task: Json, cause: str) -> None:
         if task["DesiredState"] != "shutdown":

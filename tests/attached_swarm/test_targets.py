@@ -2,7 +2,7 @@
 
 import pytest
 from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
+from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm.spec_edits import EVICT, find_label, to_owner_spec
@@ -60,19 +60,54 @@ def test_replicas_come_back_after_a_late_crash(policy: dict[str, object], replic
     assert (status.plans[0].state, status.plans[0].failed) == ("stopped", replicas // 2)
 
 
-@pytest.mark.parametrize("is_server", [True, False])
-def test_a_server_comes_back_after_an_exit_with_code_0_and_a_job_does_not(is_server: bool) -> None:
+_CHECKED = {"Image": "v2", "Healthcheck": {"Test": ["CMD", "true"]}}
+_ON_FAILURE = {"Condition": "on-failure"}
+
+
+def _exit_with_0(swarm: SwarmKitModel, task: Json) -> None:
+    swarm.crash(task)
+    task["Status"] = {"State": "complete"}
+
+
+@pytest.mark.parametrize("seconds", [0, 3, 30], ids=["at once", "monitor", "cool-down"])
+@pytest.mark.parametrize(
+    ("policy", "is_server"),
+    [
+        (_ON_FAILURE, True),
+        (_ON_FAILURE, False),
+        ({"Condition": "none"}, False),
+        ({"Condition": "any", "Delay": api.HOUR}, False),
+    ],
+)
+def test_a_server_comes_back_after_an_exit_with_code_0_and_a_job_does_not(
+    policy: Json, is_server: bool, seconds: int
+) -> None:
     swarm = SwarmKitModel("a", "b")
-    container = {"Image": "v2"} | ({"Healthcheck": {"Test": ["CMD", "true"]}} if is_server else {})
-    swarm.create("shop", 2, 0, ContainerSpec=container, RestartPolicy={"Condition": "on-failure"})
-    swarm.services["shop"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "jobs"
+    swarm.create("shop", 2, 0, ContainerSpec=_CHECKED, RestartPolicy=policy)
+    labels = {} if is_server else {"swarmlab.rebalance.allow": "jobs"}
+    swarm.services["shop"]["Spec"]["Labels"] |= {**labels, "swarmlab.rebalance.order": "stop-first"}
     attached = AttachedHarness(swarm, {"mode": "auto"})
-    attached.run(30)
-    [moved] = swarm.read_on("b")[1]
-    swarm.crash(moved)
-    moved["Status"] = {"State": "complete"}
+    while not swarm.spread("shop")[1]:
+        assert swarm.step() or attached.act() or swarm.pass_time(attached.next_time)
+    attached.run(seconds)
+    _exit_with_0(swarm, *swarm.read_on("b")[1])
     attached.run(60)
     assert (swarm.spread("shop"), len(attached.core.rebalance_status().failures)) == ((1 + is_server, 0), is_server)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_job_that_has_succeeded_does_not_return_with_one_that_fails(seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.create("batch", 4, 0, RestartPolicy=_ON_FAILURE)
+    swarm.services["batch"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "jobs"
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(40)
+    good, bad = swarm.read_on("b")[1]
+    _exit_with_0(swarm, good)
+    attached.run(5)
+    swarm.crash(bad)
+    attached.run(60)
+    assert {task["Slot"] for task in swarm.live("batch")} == {1, 2, 3, 4} - {good["Slot"]}
 
 
 @pytest.mark.parametrize("opened", ["a", "c"])

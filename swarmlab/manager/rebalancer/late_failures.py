@@ -20,12 +20,24 @@ def has_ended_by_itself(task: api.Task) -> bool:
     return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE
 
 
+def has_succeeded(service: api.Service, task: api.Task) -> bool:
+    """Return whether the task is a job that has done its work."""
+    return task.status.state == api.TaskState.COMPLETE and not is_server(service, task)
+
+
+def find_finished_jobs(view: Snapshot, service_id: api.ServiceId) -> dict[int, api.Task]:
+    """Return {slot: its task that has succeeded}, where none has been started since. No return may start these."""
+    service, tasks = view.service(service_id), sorted(view.tasks_of(service_id), key=age_key)
+    last = {task.slot: task for task in tasks if task.status.state > api.TaskState.READY}
+    return {slot: task for slot, task in last.items() if service is not None and has_succeeded(service, task)}
+
+
 def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]:
     """Return the moves of the task's service to its node that are in their cool-down, if its end fails one of them."""
     service = context.snapshot.service(task.service_id)
     if not has_ended_by_itself(task) or service is None or is_being_updated(service):
         return []
-    if task.status.state == api.TaskState.COMPLETE and not is_server(service, task):
+    if has_succeeded(service, task):
         return []
     since = context.now - context.state.settings.cooldown
     made = [each for each in context.state.made if each.service == task.service_id]
@@ -33,7 +45,8 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
     if load_promise(context.snapshot, task.service_id).edits_placement:
         unreported = find_move_of(context.snapshot, task)
         made = [replace(each, slot=task.slot) if each == unreported else each for each in made]
-    last = {each.slot: each for each in made}
+    finished = find_finished_jobs(context.snapshot, service.id) if made else {}
+    last = {each.slot: each for each in made if each.slot not in finished}
     recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
     held = [each for each in recent if each.target == task.node_id and not has_new_spec(each, context.snapshot)]
     return held if any(each.slot == task.slot for each in held) else []

@@ -31,7 +31,7 @@ from swarmlab.manager.moves import (
     load_promise,
     takes_service_down,
 )
-from swarmlab.manager.rebalancer.late_failures import has_ended_by_itself
+from swarmlab.manager.rebalancer.late_failures import find_finished_jobs, has_ended_by_itself, has_succeeded
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.plan_execution import (
     BEGUN,
@@ -342,7 +342,7 @@ class PlanExecutor:
         service = context.snapshot.service(open_move.move.service)
         if event.why and str(event.why) == context.state.blocking_reason:
             yield from self._finish(open_move, LEFT, event.why)
-        elif event.why:
+        elif event.why and not (event.scope == "target" and _is_finished_job(open_move.move, context.snapshot)):
             yield from self._fail(open_move, event.why, event.scope, context)
         elif service is None:
             yield from self._finish(open_move, MOVED, "")
@@ -373,7 +373,7 @@ class PlanExecutor:
         for open_move in list(self._monitored):
             new, service = view.task(open_move.new), view.service(open_move.move.service)
             is_over = context.now >= (open_move.monitored_until or 0) and _has_left(open_move.move, view)
-            if new is not None and service is not None and has_ended_by_itself(new):
+            if new is not None and service is not None and has_ended_by_itself(new) and not has_succeeded(service, new):
                 monitor = format_duration(api.update_config(service.spec).monitor or api.Duration(0))
                 text = "the new task ended within the monitor of {}, so a replica was missing: {}"
                 why = api.Reason("other", text, (monitor, new.status.err or new.status.state.name))
@@ -430,7 +430,7 @@ class PlanExecutor:
             if self.execution is not None:
                 self.execution.has_lasting_failure = True
                 self.execution.has_new_failure |= not context.state.count_retries(failure)
-            if open_move.new and move.source:
+            if open_move.new and move.source and not _is_finished_job(move, context.snapshot):
                 yield PostEvent(self._mover, ReturnRequested(move))
         yield from self._finish(open_move, FAILED, why)
 
@@ -491,6 +491,12 @@ def _may_cost_replica(open_move: _OpenMove, view: Snapshot) -> bool:
     return open_move.move.order == STOP_FIRST and (
         (old is not None and is_live(old)) or _runs(view.task(open_move.new))
     )
+
+
+def _is_finished_job(move: Move, view: Snapshot) -> bool:
+    """Return whether the replica has left its source and succeeded, perhaps before the mover saw it run."""
+    old = view.task(move.task)
+    return (old is None or not is_live(old)) and move.slot in find_finished_jobs(view, move.service)
 
 
 def _has_left(move: Move, view: Snapshot) -> bool:

@@ -421,8 +421,10 @@ def _find_label_mistake(service: api.Service) -> str:
 
 def is_server(service: api.Service, task: api.Task) -> bool:
     """Return whether the task is meant to keep running, so that even its exit with code 0 is a failure."""
+    if _find_job_sign(service) or _may_be_job(service, task):
+        return False
     restarts = api.restart_policy(task.spec).condition == api.RestartCondition.ANY
-    return restarts or not (_find_job_sign(service) or _may_be_job(service, task))
+    return restarts or JOBS not in split_list(service.spec.annotations.labels.get(MoveRules.ALLOW, ""))
 
 
 def _find_job_sign(service: api.Service) -> str:
