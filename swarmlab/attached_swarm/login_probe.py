@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import UPDATED, MoveAttempt, PendingReturns, Write
+from swarmlab.attached_swarm.move_attempt import UPDATED, MoveAttempt, PendingReturns, SpecWrite
 from swarmlab.attached_swarm.reading import ServiceReading, is_running
 from swarmlab.attached_swarm.spec_edits import EVICT, Json, find_label
 from swarmlab.attached_swarm.temporary_specs import find_open_nodes, is_restored, to_next_probe_spec, to_probe_spec
@@ -51,7 +51,7 @@ class LoginFacts(Struct):
 
     def find_probe(
         self, view: Snapshot, reading: ServiceReading, now: api.Instant, *, is_for_return: bool
-    ) -> Write | None:
+    ) -> SpecWrite | None:
         """Return the probe that has to come before a move or a return; None if none is needed."""
         if is_for_return:
             self.has_passed |= self.probed_version == reading.version
@@ -62,7 +62,7 @@ class LoginFacts(Struct):
         spec = to_probe_spec(reading, find_open_nodes(view))
         probe = LoginProbe(spec, reading, now, self)
         probe.is_requested = not is_for_return
-        return Write(spec, probe)
+        return SpecWrite(spec, probe)
 
     def to_lasting(self) -> "LoginFacts | None":
         """Return what has to be kept when the mover is done with the service; None if nothing."""
@@ -101,12 +101,12 @@ class LoginProbe(MoveAttempt):
 
     def find_successor(
         self, view: Snapshot, reading: ServiceReading, returns: PendingReturns, now: api.Instant
-    ) -> Write | None:
+    ) -> SpecWrite | None:
         if self._is_spent and returns.moves:
             spec = to_next_probe_spec(reading)
             probe = LoginProbe(spec, reading, now, self._logins)
             probe.overlay_nodes = self.overlay_nodes
-            return Write(spec, probe)
+            return SpecWrite(spec, probe)
         if self.is_requested or reading.label != self.label:
             return None
         return returns.next_direct_step(view, reading, now)

@@ -38,7 +38,7 @@ NOTHING_REPLACED = api.Reason("other", "Docker's managers replaced no task")
 _SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
 
 
-class Write(api.Value, frozen=True, gc=True):
+class SpecWrite(api.Value, frozen=True, gc=True):
     """Write this spec, or roll back to one with the same tasks. An `attempt` takes the place of the present one."""
 
     spec: Json
@@ -59,7 +59,7 @@ class MarkTarget(api.Value, frozen=True, gc=True):
 
 
 #: What a rule wants done with a service. Only the mover carries it out.
-Step = Write | Wait | MarkTarget
+Step = SpecWrite | Wait | MarkTarget
 
 
 class PendingReturns(Protocol):
@@ -68,7 +68,7 @@ class PendingReturns(Protocol):
     moves: dict[int, Move]
     writes_left: int
 
-    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None: ...
+    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> SpecWrite | None: ...
 
 
 class MoveAttempt(ABC):
@@ -111,7 +111,7 @@ class MoveAttempt(ABC):
 
     def find_successor(
         self, view: Snapshot, reading: ServiceReading, returns: PendingReturns, now: api.Instant
-    ) -> Write | None:
+    ) -> SpecWrite | None:
         """Return the write that follows the end of this attempt at once; None if the owner's spec is next."""
         return None
 

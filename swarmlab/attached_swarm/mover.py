@@ -70,11 +70,11 @@ from swarmlab.attached_swarm.move_attempt import (
     NOTHING_REPLACED,
     MarkTarget,
     MoveAttempt,
+    SpecWrite,
     Step,
     TaskEviction,
     TaskRemoval,
     Wait,
-    Write,
 )
 from swarmlab.attached_swarm.mover_messages import (
     NodeRead,
@@ -276,7 +276,7 @@ class SwarmMover:
         self, moving: ServiceMove, reading: ServiceReading, step: Step | Effect, now: api.Instant
     ) -> Iterator[Effect]:
         match step:
-            case Write(spec, _, rolls_back):
+            case SpecWrite(spec, _, rolls_back):
                 moving.on_write(step, reading)
                 yield WriteService(moving.id, reading.version, spec, rolls_back)
             case Wait(since):
@@ -444,7 +444,7 @@ class SwarmMover:
         attempt = TaskEviction(spec, reading, now, waits_for_room=move.releases)
         attempt.is_requested, attempt.overlay_nodes = True, tuple(self._find_overlays(move))
         request.tries += 1
-        yield Write(spec, attempt)
+        yield SpecWrite(spec, attempt)
 
     def _refill(self, moving: ServiceMove, reading: ServiceReading, now: api.Instant) -> Iterator[Step | Effect]:
         if rollback := moving.returns.find_rollback(self._view, reading, now):

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from swarmlab import api
 from swarmlab.attached_swarm import copied_updates
 from swarmlab.attached_swarm.copied_updates import RevertedUpdate, UpdateRepetition
-from swarmlab.attached_swarm.move_attempt import MoveAttempt, Step, Wait, Write
+from swarmlab.attached_swarm.move_attempt import MoveAttempt, SpecWrite, Step, Wait
 from swarmlab.attached_swarm.reading import ServiceReading, is_running
 from swarmlab.attached_swarm.spec_edits import Json, find_label, to_digest, to_owner_spec
 from swarmlab.attached_swarm.temporary_specs import find_release, find_repair, find_undo, is_restored, to_parked_spec
@@ -50,7 +50,7 @@ class SpecRepair(Struct):
         if not is_late and attempt.order == STOP_FIRST and attempt.is_old_task_stopping(view, reading):
             return Wait(now)  # The task that follows the new one would not wait for it.
         if attempt.needs_rewrite(reading):
-            return Write(reading.spec)
+            return SpecWrite(reading.spec)
         if reading.label is None or reading.label != attempt.label:
             return None
         return (
@@ -80,44 +80,44 @@ class SpecRepair(Struct):
         if first is not None or not (is_stuck or reading.with_spec(reverted).is_safe_to_restore):
             return Wait(now)
         self.repetition.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(reading.spec))
-        return Write(reverted)
+        return SpecWrite(reverted)
 
-    def _write_owner_spec(self, reading: ServiceReading, *, is_late: bool) -> Write | None:
+    def _write_owner_spec(self, reading: ServiceReading, *, is_late: bool) -> SpecWrite | None:
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
         if not (reading.is_safe_to_restore or (is_late and reading.has_older_tasks)):
             return None
         self.has_restored = True
-        return Write(to_owner_spec(reading.spec))
+        return SpecWrite(to_owner_spec(reading.spec))
 
     def park_update(self, view: Snapshot, reading: ServiceReading, update: Json, now: api.Instant) -> Step:
         """Begin to repeat an update that was taken back, once all replicas run."""
         assert self.repetition.reverted is not None, "the repetition has returned this update"
         if now > api.after(self.repetition.reverted.at, UPDATE_TIMEOUT) or copied_updates.has_converged(reading):
-            return Write(to_parked_spec(reading, (node.id for node in view.nodes()), update))
+            return SpecWrite(to_parked_spec(reading, (node.id for node in view.nodes()), update))
         return Wait(now)
 
     def repeat_update(self, reading: ServiceReading, now: api.Instant) -> Step | None:
         """Return the next step for a parked update; None without one."""
         if due := copied_updates.find_due_write(reading):
-            return Write(due) if self.repetition.follow_due(reading, now) else Wait(now)
+            return SpecWrite(due) if self.repetition.follow_due(reading, now) else Wait(now)
         return None
 
-    def remove_remains(self, reading: ServiceReading, now: api.Instant) -> Write | Wait:
+    def remove_remains(self, reading: ServiceReading, now: api.Instant) -> SpecWrite | Wait:
         """Replace the temporary spec for rollbacks, or wait for the end of an update."""
         spec = reading.spec if _is_restore_paused(reading, is_own=self.has_restored) else find_repair(reading)
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed_during_move(reading) and reading.live and not any(map(is_running, reading.live))
         if spec is not None:
             if not is_unproven:
-                return Write(spec)
+                return SpecWrite(spec)
             self.has_written = False  # That may last for ever, so the process does not wait for it.
         self.has_restored &= is_restored(reading) and reading.update_state == "updating"
         return Wait(now if self.has_written or self.has_restored else None)
 
 
-def _cancel_copied_update(reading: ServiceReading) -> Write | None:
+def _cancel_copied_update(reading: ServiceReading) -> SpecWrite | None:
     good = copied_updates.find_cancelled(reading)
-    return Write(good) if good else None
+    return SpecWrite(good) if good else None
 
 
 def _release_stuck_tasks(reading: ServiceReading, attempt: MoveAttempt, now: api.Instant) -> Step | None:
@@ -127,15 +127,15 @@ def _release_stuck_tasks(reading: ServiceReading, attempt: MoveAttempt, now: api
     return _continue_with(attempt, release) if reading.update_state else Wait(now)
 
 
-def _stop_unready_successor(reading: ServiceReading, attempt: MoveAttempt) -> Write | None:
+def _stop_unready_successor(reading: ServiceReading, attempt: MoveAttempt) -> SpecWrite | None:
     undo = find_undo(reading)
     return _continue_with(attempt, undo) if undo else None
 
 
-def _continue_with(attempt: MoveAttempt, spec: Json) -> Write:
+def _continue_with(attempt: MoveAttempt, spec: Json) -> SpecWrite:
     """Make this the temporary spec of the attempt, so that the same rules remove it."""
     attempt.label = find_label(spec)
-    return Write(spec)
+    return SpecWrite(spec)
 
 
 def is_deployed_during_move(reading: ServiceReading) -> bool:

@@ -23,9 +23,9 @@ from swarmlab.attached_swarm.move_attempt import (
     MarkTarget,
     MoveAttempt,
     PendingReturns,
+    SpecWrite,
     Step,
     Wait,
-    Write,
 )
 from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
 from swarmlab.attached_swarm.spec_edits import Json, differs, find_label, read_label, to_owner_service, to_owner_spec
@@ -66,7 +66,7 @@ class ReplicaReturn(MoveAttempt):
 
     def find_successor(
         self, view: Snapshot, reading: ServiceReading, returns: PendingReturns, now: api.Instant
-    ) -> Write | None:
+    ) -> SpecWrite | None:
         return returns.next_direct_step(view, reading, now) if reading.label == self.label else None
 
 
@@ -111,9 +111,9 @@ class ReplicaReturns(Struct):
     def next_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Step | None:
         """Return the next step of the table above, or the probe that has to come before it."""
         step = self._find_step(view, reading, now)
-        return self._begin(view, reading, step, now) if isinstance(step, Write) and step.attempt else step
+        return self._begin(view, reading, step, now) if isinstance(step, SpecWrite) and step.attempt else step
 
-    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None:
+    def next_direct_step(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> SpecWrite | None:
         """Return the `RETURN` for a replica to which the present temporary spec leaves no node.
 
         With the owner's spec in between, Docker would start that replica on the target again.
@@ -122,17 +122,17 @@ class ReplicaReturns(Struct):
         if not (is_stuck and self.logins.has_passed):
             return None
         step = self._find_step(view, ServiceReading(to_owner_service(reading.service), reading.tasks), now)
-        return self._begin(view, reading, step, now) if isinstance(step, Write) and _replaces_task(step) else None
+        return self._begin(view, reading, step, now) if isinstance(step, SpecWrite) and _replaces_task(step) else None
 
-    def find_rollback(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> Write | None:
+    def find_rollback(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> SpecWrite | None:
         """Return the rollback that follows `MarkTarget`; None if it is no longer the next step."""
         if reading.label is not None or not isinstance(self._find_step(view, reading, now), MarkTarget):
             return None
         attempt = SlotRefill(reading.service["PreviousSpec"], reading, now)
         attempt.set_overlay_nodes(view, reading.id, find_open_nodes(view))
-        return Write(reading.spec, attempt, rolls_back=True)
+        return SpecWrite(reading.spec, attempt, rolls_back=True)
 
-    def _begin(self, view: Snapshot, reading: ServiceReading, write: Write, now: api.Instant) -> Write:
+    def _begin(self, view: Snapshot, reading: ServiceReading, write: SpecWrite, now: api.Instant) -> SpecWrite:
         if probe := self.logins.find_probe(view, reading, now, is_for_return=True):
             return probe
         self.writes_left -= _replaces_task(write)
@@ -152,7 +152,7 @@ class ReplicaReturns(Struct):
             ends = {node for move in moves for node in (move.to, _find_home(view, move, reading)) if node}
             attempt = ReplicaReturn(spec, reading, now)
             attempt.set_overlay_nodes(view, reading.id, sorted(ends))
-            return Write(spec, attempt)
+            return SpecWrite(spec, attempt)
         if lost := _find_refill(view, moves, reading):
             return _prepare_rollback(view, lost, reading, now) or MarkTarget(lost)
         self.moves.clear()
@@ -160,23 +160,23 @@ class ReplicaReturns(Struct):
         return None
 
 
-def _replaces_task(write: Write) -> bool:
+def _replaces_task(write: SpecWrite) -> bool:
     """Return whether the write brings a replica back. Those of `_prepare_rollback` leave nothing to follow."""
     return write.attempt is not None and write.attempt.ended_at is None
 
 
-def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: api.Instant) -> Write | None:
+def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: api.Instant) -> SpecWrite | None:
     """Return the write that gives the service the right spec for rollbacks; None if it has that."""
     spec, before = reading.spec, reading.previous_spec or {}
     closed = tuple(sorted(node for node in _find_barred(view, move) if node != move.to and not reading.count_on(node)))
     if not closed or spec["TaskTemplate"].get("Placement") is None:
-        return Write(find_repair(reading) or spec) if reading.has_remains or before != spec else None
+        return SpecWrite(find_repair(reading) or spec) if reading.has_remains or before != spec else None
     closing = to_closing_spec(reading, closed, START_FIRST)
     if before.get("TaskTemplate") == closing["TaskTemplate"] and to_owner_spec(before) == spec:
         return None
     attempt = ReplicaReturn(closing, reading, now)
     attempt.end(now)  # The owner's spec returns at once, which makes this the one for rollbacks.
-    return Write(closing, attempt)
+    return SpecWrite(closing, attempt)
 
 
 def _find_barred(view: Snapshot, move: Move) -> set[api.NodeId]:

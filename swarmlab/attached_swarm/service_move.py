@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.login_probe import LoginFacts, LoginProbe
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, Write
+from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, SpecWrite, TaskEviction
 from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
 from swarmlab.attached_swarm.repair import SpecRepair
 from swarmlab.attached_swarm.replica_returns import ReplicaReturn, ReplicaReturns
@@ -99,7 +99,7 @@ class ServiceMove(Struct):
         self.state, self.attempt, self.repair.updated_since = MoveState.WAITING, None, None
         self.tripwire.end_watch()
 
-    def on_write(self, write: Write, reading: ServiceReading) -> None:
+    def on_write(self, write: SpecWrite, reading: ServiceReading) -> None:
         """Store that this write is under way."""
         self.is_busy = True
         self.logins.is_repeating = write.spec == reading.spec and not write.rolls_back
