@@ -1,6 +1,7 @@
 """`reproduce queues` on small logs, whose results follow from the rules of the other simulators."""
 
 import csv
+import gzip
 import json
 
 import pytest
@@ -53,6 +54,21 @@ def test_a_log_of_gpu_jobs_runs_under_the_rules_of_lucid(tmp_path):
         ]
     assert found == [["1", "0.0", "5181.0", "1"], ["2", "2040.0", "2141.0", "0"]]
     assert (tmp_path / "out/fifo/jobs.csv").is_file()
+
+
+@pytest.mark.parametrize(
+    ("present", "text", "absent"),
+    [("kth-sp2.swf.gz", BATCH, "itp06.csv.gz"), ("itp06.csv.gz", GPU, "kth-sp2.swf.gz")],
+    ids=["batch", "gpu"],
+)
+def test_the_logs_that_are_present_run_and_the_others_are_named(tmp_path, present, text, absent):
+    (tmp_path / "queues").mkdir()
+    (tmp_path / "queues" / present).write_bytes(gzip.compress(text.encode()))
+    result = reproduce("-o json")
+    assert (result.code, {row["log"] for row in json.loads(result.out)}) == (Exit.OK, {present.split(".")[0]})
+    assert all(words in result.err for words in (absent, "kth-sp2-no-ties.swf.gz", "single jobs are not compared"))
+    named = reproduce("--rules fcfs,fifo")
+    assert (named.code, f"{absent}: no such file" in named.err) == (Exit.NOT_FOUND, True)
 
 
 @pytest.mark.parametrize(

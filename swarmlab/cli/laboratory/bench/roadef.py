@@ -63,6 +63,8 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
         for model, initial in challenge_jobs(folder)
     ]
     best = best_known(folder)
+    if tolerance is not None and not best:
+        print(f"Note: no gap is checked; that needs the best known costs in {folder}/reference.json", file=sys.stderr)
     progress = _bar(options, "") if (options.jobs or 1) == 1 else None
 
     def done(one: "SolverResult") -> None:

@@ -93,7 +93,8 @@ def queues_arguments(parser: Parser) -> None:
       table with job, submit_time, duration and gpus
         fifo, sjf, srtf, tiresias
 
-    Without --log, three logs are read from queues/ in the folder $SWARMLAB_DATA.
+    Without --log, it runs those of kth-sp2.swf.gz, kth-sp2-no-ties.swf.gz and itp06.csv.gz that are in queues/ of
+    the folder $SWARMLAB_DATA. swarmlab ships neither logs nor expected results.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a job differs, unless arrivals of a batch log share an instant"}
     parser.value("--log", "FILE", "run this log")

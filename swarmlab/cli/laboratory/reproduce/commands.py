@@ -78,6 +78,8 @@ def openb(options: argparse.Namespace) -> int:
     tasks, more = read_tasks(tasks_file)
     _print_bad_rows([*bad, *more])
     known = published_allocation(reference, _list_name(tasks_file), at) if reference is not None else {}
+    if reference is None:
+        print_line("Note: no published figures are compared; --reference names a file with them", error=True)
     seeds = range(FIRST_SEED, FIRST_SEED + (options.seeds or SEEDS))
     runs = [(name, seed) for seed in seeds for name in chosen]
     results = run_parallel(partial(_run, machines, tasks), runs, options, "openb")

@@ -121,13 +121,21 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
     if options.nodes or options.expected:
         raise UsageError(f"{'--nodes' if options.nodes else '--expected'} needs --log")
     rules = dict.fromkeys(choose_parts("--rules", options.rules, {**BATCH_RULES, **GPU_RULES}))
-    folder, cases = find_data() / "queues", []
+    folder, cases, missing = find_data() / "queues", [], []
     for name, nodes in _LOGS.items():
         log, own = folder / name, [rule for rule in rules if rule in (GPU_RULES if nodes else BATCH_RULES)]
         if own and not log.is_file():
-            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the folder with queues/, or add --log")
+            missing.append(log)
+            continue
         directory = Path(options.results, _name(log)) if options.results else None
         cases += [RuleCase(log, nodes, rule, _find_expected(log), directory and directory / rule) for rule in own]
+    # A rule that --rules names must run on some log.
+    unserved = rules.keys() - {case.rule for case in cases} if options.rules or not cases else set()
+    for log in missing:
+        if unserved & (GPU_RULES if _LOGS[log.name] else BATCH_RULES).keys():
+            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the folder with queues/, or add --log")
+    if missing:
+        print_line(f"Note: logs that {folder} lacks are left out: {', '.join(log.name for log in missing)}", error=True)
     return cases
 
 
@@ -169,7 +177,8 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
     if other and other.differing and not row.has_ties:
         failure = f"{row.log}, {row.rule}: jobs that differ: {_differing(row)}; the first is {other.differing[0]}"
     is_own = row.published is not None and rule.queue == "learned"
-    return row, (*result.notes, *[_OWN_RULE] * is_own), failure
+    alone = f"{row.log}: single jobs are not compared; that needs another simulator's results in {row.log}.expected.csv"
+    return row, (*result.notes, *[_OWN_RULE] * is_own, *[alone] * (case.expected is None)), failure
 
 
 def _write_jobs(result: RunResult, path: Path) -> None:
