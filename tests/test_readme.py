@@ -9,43 +9,30 @@ from command_line import run_command
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import Host
-from swarmlab.sim import run_scenario
 
 ROOT = Path(__file__).resolve().parent.parent
 README = (ROOT / "README.md").read_text()
 
 
-def _python_block(marker: str) -> str:
-    blocks = re.findall(r"```python[^\n]*\n(.*?)```", README, re.DOTALL)
-    [block] = [block for block in blocks if marker in block]
-    return block
+@pytest.fixture
+def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name, text in re.findall(r"```(?:python|yaml) (\S+)\n(.*?)```", README, re.DOTALL):
+        assert text.startswith(f"# {name}: ")
+        Path(name).write_text(text)
 
 
-def test_simulated_cluster_in_five_lines(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """It runs from the project's folder and prints where the tasks are, and the two moves."""
-    monkeypatch.chdir(ROOT)
-    sample = _python_block("run_scenario")
-    assert len([line for line in sample.splitlines() if line.strip()]) <= 5
-    exec(compile(sample, "README.md", "exec"), {})
-    assert capsys.readouterr().out == "{'w1': 1, 'w2': 1, 'w3': 1, 'w4': 1} 2\n"
+@pytest.mark.usefixtures("_files")
+@pytest.mark.parametrize("plugins", [(), ("./refill.py",)])
+def test_only_the_plugin_refills_the_returned_node(plugins: tuple[str, ...]) -> None:
+    result = simulate(Run(workload="shop.yml", strategy="spread", plugins=plugins, metrics=("moves",)))
+    assert (result.metrics["moves"], min(tasks[-1] for tasks in result.heat)) == ((2, 2) if plugins else (0, 0))
 
 
-def test_strategy_in_fifteen_lines(tmp_path: Path) -> None:
-    """It is at most fifteen lines, loads from a file as it stands, and places a scenario's tasks."""
-    sample = _python_block("class Roomiest")
-    assert len([line for line in sample.splitlines() if line.strip()]) <= 15
-    file = tmp_path / "roomiest.py"
-    file.write_text(sample)
-    result = run_scenario(ROOT / "examples/scenarios/rejoin.yml", f"{file}:Roomiest", seed=1)
-    assert sum(result.tasks["api"].values()) == 6
-
-
-def test_the_strategy_gives_each_task_of_its_example_an_empty_node(tmp_path: Path) -> None:
-    (file := tmp_path / "roomiest.py").write_text(_python_block("class Roomiest"))
-    [megabytes] = re.findall(r"--name api --replicas 3 --reserve-memory (\d+)M", (ROOT / "README.md").read_text())
-    workload = f"poisson:tasks=3,batch=3,lifetime=endless,cpu=0,memory={megabytes}MiB"
-    result = simulate(Run(workload=workload, cluster="4x4cpu/64GiB", strategy=f"{file}:Roomiest", metrics=("tasks",)))
-    assert sorted(tasks[-1] for tasks in result.heat) == [0, 1, 1, 1]
+@pytest.mark.usefixtures("_files")
+def test_the_plugin_keeps_packed_services_apart() -> None:
+    result = simulate(Run(workload="shop.yml", strategy="binpack", plugins=("./apart.py",), metrics=("tasks",)))
+    assert sorted(tasks[-1] for tasks in result.heat) == [0, 0, 4, 6]
 
 
 def test_tables_name_what_is_shipped() -> None:

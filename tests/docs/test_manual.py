@@ -29,7 +29,7 @@ ON_KUBERNETES = [page for page in PAGES if any(getattr(step, "reason", "") == KU
 
 @pytest.mark.parametrize("page", ON_KUBERNETES, ids=lambda page: page.stem)
 def test_commands_for_kubernetes_work_in_their_order(page, kubernetes, tmp_path, monkeypatch) -> None:
-    """The cluster has the nodes of `.ci/kubernetes start`, and the folder has README's strategy."""
+    """The cluster has the nodes of `.ci/kubernetes start`, and the folder has README's plugins."""
     kubernetes.create(*(node(f"node-{number}") for number in range(1, 5)))
     monkeypatch.setenv("PATH", kubernetes.environment()["PATH"])
     files = [step for step in read_page(ROOT / "README.md") if isinstance(step, DocFile)]

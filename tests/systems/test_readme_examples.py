@@ -31,7 +31,7 @@ def system(request, monkeypatch):
         monkeypatch.setenv("DOCKER_HOST", f"unix://{folder}/no-engine")
         if request.param == "macos":
             monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
-        for step in read_page(README):
+        for step in (*read_page(README), *read_page(ROOT / "docs/laboratory/write-a-strategy.md")):
             if isinstance(step, DocFile):
                 Path(step.name).write_text(step.text)
         yield request.param
@@ -83,16 +83,13 @@ def test_a_node_returns(system):
 @pytest.mark.long
 @on_both
 def test_the_laboratory(system):
-    run("swarmlab demo examples")
-    assert "verdict: better" in type_section("The laboratory")[-1].lower()
-    [program] = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
-    Path("program.py").write_text(program)
-    assert run("program").split()[-1] != "0", "tasks have moved"
+    _, *reports = type_section("The laboratory")
+    assert ["verdict: better" in report for report in reports] == [True] * 3, reports
 
 
 @on_macos
 def test_a_strategy_file_runs(system):
-    run("swarmlab plugin check ./roomiest.py:Roomiest --cases 2")
+    run("swarmlab plugin check ./most_free_cpu.py:MostFreeCpu --cases 2")
 
 
 @on_macos
@@ -101,8 +98,8 @@ def test_a_strategy_file_runs(system):
     [
         "--executor process --metrics off",
         "daemon --state-dir state",
-        "evaluate roomiest.py",
-        "sim run --strategy ./roomiest.py:Roomiest --workload poisson:rate=1/s,span=5s --memory-limit 1G",
+        "evaluate most_free_cpu.py",
+        "sim run --strategy ./most_free_cpu.py:MostFreeCpu --workload poisson:rate=1/s,span=5s --memory-limit 1G",
     ],
 )
 def test_what_needs_linux_is_refused(system, words):
