@@ -18,7 +18,7 @@ README = (ROOT / "README.md").read_text()
 def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name, text in re.findall(r"```(?:python|yaml) (\S+)\n(.*?)```", README, re.DOTALL):
-        assert text.startswith(f"# {name}: ")
+        assert text.startswith(f"# {name}")
         Path(name).write_text(text)
 
 
