@@ -11,8 +11,7 @@ from pathlib import Path
 import msgspec
 import yaml
 
-from swarmlab.cli.commands import COMMANDS, SECTIONS
-from swarmlab.cli.parser import Parser
+from swarmlab.cli import commands
 from swarmlab.metrics.catalogue import GROUPS, Label, Series
 from swarmlab.settings import SERVICE_SETTINGS
 from swarmlab.sim.scenarios import scenario
@@ -35,16 +34,8 @@ INTRODUCTIONS = {
     "Shadow": "A cluster exports these series while it has "
     "[shadow strategies](../laboratory/record-and-replay.md#shadow-strategies).",
 }
-#: {first word: summary} of the commands that share one row, since their second words explain themselves.
-FAMILIES = {
-    "service": "Manage services",
-    "stack": "Manage the services of a compose file",
-    "network": "Manage networks",
-    "secret": "Manage secrets",
-    "config": "Manage configs",
-    "bench": "Measure [performance](performance.md)",
-    "reproduce": "Repeat [published experiments](../laboratory/reproduced-papers.md)",
-}
+#: The group of series that only carries the results of `ab` to the dashboards.
+FOR_DASHBOARDS = "Experiments"
 SCENARIO_HEADINGS: dict[type[scenario.ScenarioObject], str] = {
     scenario.Scenario: "The file",
     scenario.NodeEntry: "Nodes",
@@ -63,34 +54,34 @@ def commands_page() -> str:
     """Return docs/reference/commands.md."""
     parts = [
         "# All commands",
-        "[The command line](command-line.md) describes what all commands share.",
+        "`swarmlab help COMMAND` explains a command, and [The command line](command-line.md) what all of them share.",
     ]
-    for section in SECTIONS:
-        rows = [row for word in section.first_words.split() for row in _command_rows(word)]
-        parts += [f"## {section.title}", section.about, _table(("command", "what it does"), rows)]
+    for section in commands.SECTIONS:
+        rows = [(f"`{word}`", _describe_command(word)) for word in section.first_words.split()]
+        parts += [f"## {section.title}", _table(("command", "purpose"), rows)]
     parts += [
         "## Settings of a service",
-        "The table shows which flag belongs to each key of a stack file. `swarmlab help service create` explains the "
-        "flags. If a setting is a list, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
-        "`service create` takes the image and the command as arguments, so it has no `--image` and no `--args`.",
-        _table(("key", "flag"), [(_code(one.keys), f"`{one.name}`") for one in SERVICE_SETTINGS if one.name]),
+        "A service in a stack file can have these keys. `swarmlab help service create` explains the matching flags.",
+        _table(("below", "keys"), _stack_keys()),
         "These keys have no flag:",
         _table(("key", "meaning"), [(_code(one.keys), one.help) for one in SERVICE_SETTINGS if not one.name]),
     ]
     return "\n\n".join(parts)
 
 
-def _command_rows(first_word: str) -> Iterator[tuple[str, str]]:
-    commands = [command for command in COMMANDS if command.words.partition(" ")[0] == first_word]
-    if first_word in FAMILIES:
-        names = _code(command.words.partition(" ")[2] for command in commands)
-        yield f"`{first_word} ...`", f"{FAMILIES[first_word]}: {names}"
-        return
-    for command in commands:
-        parser = Parser(command.words, "")
-        command.declare(parser)
-        usage = parser.format_usage().removeprefix("usage: ").replace(" [flags]", "").strip()
-        yield f"`{usage}`", command.summary
+def _describe_command(first_word: str) -> str:
+    if first_word not in commands.GROUPS:
+        return commands.BY_WORDS[first_word].summary
+    names = [words.partition(" ")[2] for words in commands.BY_WORDS if words.startswith(f"{first_word} ")]
+    return f"{commands.GROUPS[first_word]}: {_code(names)}"
+
+
+def _stack_keys() -> list[tuple[str, str]]:
+    below: dict[str, list[str]] = {}
+    for key in sorted(key for one in SERVICE_SETTINGS if one.name for key in one.keys):
+        parent, _, name = key.rpartition(".")
+        below.setdefault(parent, []).append(name)
+    return [(f"`{parent}`" if parent else "the service", _code(names)) for parent, names in sorted(below.items())]
 
 
 def metrics_page() -> str:
@@ -102,9 +93,7 @@ def metrics_page() -> str:
         "## Dashboards",
         _table(("dashboard", "question that it answers"), _dashboards()),
         "## Alerts",
-        "Each alert says in its description what to do. [The rules](../../grafana/prometheus/rules.yml) have the "
-        "thresholds.",
-        _table(("alert", "message, with placeholders in italics"), _alerts()),
+        f"[The rules](../../grafana/prometheus/rules.yml) have the thresholds and remedies of {_code(_alerts())}.",
         "## Metrics",
         "The leading manager exports each series, unless its section or its row says otherwise. Some series are also "
         "exported under the name that Docker's SwarmKit gives them, which is shown in brackets.",
@@ -112,6 +101,10 @@ def metrics_page() -> str:
         _table(("label", "values"), [(f"`{label.name}`", _values(label)) for label in common_labels]),
     ]
     for heading, group in GROUPS.items():
+        if heading == FOR_DASHBOARDS:
+            about = "These series carry results to the dashboards, and the file of `ab --openmetrics` describes them"
+            parts += [f"### {heading}", f"{about}: {_code(series.name for series in group)}."]
+            continue
         [(exporter, _)] = Counter(series.shown_by for series in group).most_common(1)
         exported_by = "" if exporter == "leader" else f"These series are exported by {EXPORTED_BY[exporter]}."
         introduction = INTRODUCTIONS.get(heading, exported_by)
@@ -126,7 +119,8 @@ def metrics_page() -> str:
 
 def _common_labels() -> list[Label]:
     """Return the labels that several series have. Of those with the same name, only the most frequent one counts."""
-    uses = Counter(label for group in GROUPS.values() for series in group for label in series.labels)
+    listed = [group for heading, group in GROUPS.items() if heading != FOR_DASHBOARDS]
+    uses = Counter(label for group in listed for series in group for label in series.labels)
     most_frequent = {label.name: label for label in sorted(uses, key=uses.__getitem__)}
     return [label for label, count in uses.items() if count > 1 and most_frequent[label.name] == label]
 
@@ -137,12 +131,9 @@ def _dashboards() -> Iterator[tuple[str, str]]:
         yield dashboard["title"], dashboard["description"]
 
 
-def _alerts() -> Iterator[tuple[str, str]]:
+def _alerts() -> list[str]:
     rules = yaml.safe_load((GRAFANA / "prometheus" / "rules.yml").read_text(encoding="utf-8"))
-    for rule in (rule for group in rules["groups"] for rule in group["rules"] if "alert" in rule):
-        summary = " ".join(rule["annotations"]["summary"].split())
-        # A placeholder of Prometheus is shown as the name of its label.
-        yield f"`{rule['alert']}`", re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", r"*\1*", summary)
+    return [rule["alert"] for group in rules["groups"] for rule in group["rules"] if "alert" in rule]
 
 
 def _series(
