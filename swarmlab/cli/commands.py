@@ -31,7 +31,7 @@ class Command(NamedTuple):
     """One command. `<name>(options)` runs it; `<name>_arguments(parser)` in `arguments.py` declares its flags."""
 
     words: str
-    #: Stands alone: `swarmlab help` and docs/reference/commands.md show it.
+    #: Stands alone: `swarmlab help` shows it.
     summary: str
     #: Kind of object whose names the shell completes as arguments; empty for none.
     completes: str = ""
