@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from swarmlab import api
+from swarmlab.edges.grpc.channel_options import COMMON_OPTIONS
 from swarmlab.edges.grpc.errors import error_from_call, from_status
 from swarmlab.edges.grpc.sockets import address, check_length, check_owner, is_alive
 
@@ -19,14 +20,9 @@ Metadata = Sequence[tuple[str, str]]
 MAX_ANSWER_BYTES = 1 << 30
 
 _OPTIONS = (
+    *COMMON_OPTIONS,
     ("grpc.max_receive_message_length", MAX_ANSWER_BYTES),
-    ("grpc.max_send_message_length", -1),
     ("grpc.max_metadata_size", 64 * 1024),
-    # Each client connects to the process at its own path, without proxies or shared connections.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.enable_http_proxy", 0),
-    # Reconnects soon after a restart of the server.
-    ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
 

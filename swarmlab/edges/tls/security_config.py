@@ -8,6 +8,7 @@ import grpc
 from swarmlab import api
 from swarmlab.api.x509_checks import certificates_in
 from swarmlab.ca import Identity
+from swarmlab.edges.grpc.channel_options import COMMON_OPTIONS
 from swarmlab.edges.tls.compatibility import probe_manager
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.tunnel import TlsTunnel
@@ -20,17 +21,7 @@ CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 #: Largest message in bytes; that of a stock worker's session.
 MAX_MESSAGE_BYTES = (1 << 31) - 1
 
-_CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
-    # gRPC repeats a call that a closing connection did not send. That can loop without end, and fill the memory.
-    ("grpc.enable_retries", 0),
-    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
-    ("grpc.max_send_message_length", -1),
-    # A channel must not share the connection of one with other credentials, nor use a proxy.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 8000),
-)
+_CHANNEL_OPTIONS = (("grpc.max_receive_message_length", MAX_MESSAGE_BYTES), ("grpc.max_reconnect_backoff_ms", 8000))
 
 
 class SecurityConfig:
@@ -140,7 +131,7 @@ def channel(
         certificate_chain=None if credentials is None else credentials.certificate,
     )
     names = (("grpc.ssl_target_name_override", server_name), ("grpc.default_authority", server_name))
-    return grpc.aio.secure_channel(address, channel_credentials, options=(*_CHANNEL_OPTIONS, *names, *options))
+    return grpc.aio.secure_channel(address, channel_credentials, (*COMMON_OPTIONS, *_CHANNEL_OPTIONS, *names, *options))
 
 
 def server_context(credentials: Credentials, trusted: bytes = b"") -> ssl.SSLContext:

@@ -9,6 +9,7 @@ from typing import Self
 
 import grpc
 
+from swarmlab.edges.grpc.channel_options import COMMON_OPTIONS
 from swarmlab.edges.loop_driver import begin_serving, cancel_and_wait
 from swarmlab.edges.scratch import socket_directory
 
@@ -53,7 +54,7 @@ class TlsTunnel:
 
     def channel(self, authority: str, options: Sequence[tuple[str, int | str]] = ()) -> grpc.aio.Channel:
         """Return a channel to the manager. `authority` is the host name of its calls."""
-        own = (("grpc.default_authority", authority), ("grpc.use_local_subchannel_pool", 1))
+        own = (*COMMON_OPTIONS, ("grpc.default_authority", authority))
         return grpc.aio.insecure_channel(f"unix:{self.path}", options=(*own, *options))
 
     async def _forward(self, inner: asyncio.StreamReader, answers: asyncio.StreamWriter) -> None:
