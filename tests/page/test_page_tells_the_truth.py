@@ -92,7 +92,8 @@ def test_a_day(tmp_path: Path) -> None:
             for name, replicas in (("web", 3), ("api", 2), ("db", 1), ("cache", 1), ("mail", 1)):
                 create(name, "--replicas", str(replicas), "any", "sleep", "1000")
             check("8 tasks run on 3 nodes.", "web.3")
-            create("broken", "any", "sh", "-c", "exit 3")
+            # Failures on a stopped node do not count. With tasks on w2, the trouble could end and begin again.
+            create("broken", "--constraint", "node.hostname!=w2", "any", "sh", "-c", "exit 3")
             loop = "its tasks fail again and again, last broken.1: non-zero exit (3)"
             check(loop, "api.1")
             assert re.fullmatch(r"Tasks of \S+ have failed \d+ times\.", early.inner_text("h2 > span"))
