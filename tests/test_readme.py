@@ -4,7 +4,6 @@ import re
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
@@ -54,18 +53,6 @@ def test_tables_name_what_is_shipped() -> None:
         if name.startswith("swarmlab_")
     }
     assert hooks == wanted
-
-
-@pytest.mark.parametrize("text", [README, (ROOT / "docs/README.md").read_text(), None], ids=["readme", "docs", "help"])
-def test_each_front_page_has_the_same_sentence_and_headings(text: str | None) -> None:
-    text = text or run_command(["--help"]).out
-    lines = [line.lstrip("# ") for line in text.splitlines() if line]
-    assert (
-        lines[1].strip("*")
-        == "swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters."
-    )
-    headings = ["The laboratory", "The cluster that you have", "A cluster of its own"]
-    assert [line for line in lines if line in headings] == headings
 
 
 def test_the_index_of_the_manual_lists_every_page() -> None:

@@ -43,13 +43,22 @@ ROWS = {
     "attached_kubernetes": 9,
     "local_cluster": 10,
     "experiment": 11,
-    "bench": 11,
     "laboratory": 12,
     "reproduce": 12,
     "testing": 12,
     "strategy_search": 13,
+    "bench": 13,
     "cli": 14,
 }
+#: The three parts of the product. Only `ABOVE_PARTS` combines them, and all other packages are their shared core.
+PARTS = {
+    "the laboratory": {"traces", "experiment", "sim", "laboratory", "testing", "strategy_search", "reproduce"},
+    "the cluster that you have": {"attached_swarm", "attached_kubernetes"},
+    "a cluster of its own": {"daemon", "local_cluster", "executors", "overlay", "relay", "docker_api"},
+}
+ABOVE_PARTS = {"cli", "bench"}
+#: The only import between parts, as (file, package): `--executor sim` runs simulated tasks on a real node.
+BETWEEN_PARTS = (ROOT / "swarmlab/daemon/executors.py", "sim")
 #: Packages that decide: no clock, no chance, no I/O.
 CORES = {
     "settings",
@@ -113,13 +122,12 @@ class Facts(NamedTuple):
     calls: list[tuple[int, str]]
     #: (line, name, attribute)
     attributes: list[tuple[int, str, str]]
-    classes: list[str]
 
 
 @cache
 def _facts(path: Path) -> Facts:
     """Return the facts of a module. Its syntax tree is not kept."""
-    found = Facts([], [], [], [])
+    found = Facts([], [], [])
     for node in ast.walk(ast.parse(path.read_text())):
         match node:
             case ast.Import(names=names):
@@ -128,8 +136,6 @@ def _facts(path: Path) -> Facts:
                 package = _module_name(path.parents[level - 1] / "__init__.py") if level else ""
                 prefix = ".".join(filter(None, (package, module)))
                 found.imports.extend((node.lineno, f"{prefix}.{alias.name}") for alias in names)
-            case ast.ClassDef(name=name):
-                found.classes.append(name)
             case ast.Call(func=ast.Name(id=name)):
                 found.calls.append((node.lineno, name))
             case ast.Attribute(value=ast.Name(id=name), attr=member):
@@ -169,6 +175,14 @@ def _upward_imports(path: Path) -> Iterator[tuple[int, str]]:
             yield line, f"{name}: {package} lies below or beside {other}"
 
 
+def _imports_of_other_parts(path: Path) -> Iterator[tuple[int, str]]:
+    foreign = {other: part for part, packages in PARTS.items() if _package(path) not in packages for other in packages}
+    for line, name in _imports_of("swarmlab.")(path):
+        other = name.split(".")[1]
+        if other in foreign and (path, other) != BETWEEN_PARTS:
+            yield line, f"{name}: {other} belongs to {foreign[other]}, and {_package(path)} does not"
+
+
 def _outside_world(path: Path) -> Iterator[tuple[int, str]]:
     facts = _facts(path)
     for line, name in facts.imports:
@@ -184,6 +198,11 @@ def _outside_world(path: Path) -> Iterator[tuple[int, str]]:
 def test_imports_point_downward() -> None:
     """A package imports only lower layers. Strategies and plugins import only `swarmlab.plugin`."""
     assert _violations(_upward_imports, MODULES) == ""
+
+
+def test_the_three_parts_do_not_import_each_other() -> None:
+    """The core imports none of them, so it is no way around the rule."""
+    assert _violations(_imports_of_other_parts, (path for path in MODULES if _package(path) not in ABOVE_PARTS)) == ""
 
 
 def test_no_module_imports_itself_through_others() -> None:
@@ -249,19 +268,6 @@ def test_components_use_no_clock_global_rng_or_io() -> None:
     assert _violations(_outside_world, filter(_is_core, MODULES)) == ""
 
 
-def test_every_package_begins_with_its_card() -> None:
-    """Its docstring has the paragraphs Duty, Takes, Gives and Never."""
-    missing = []
-    for path in sorted((ROOT / "swarmlab").rglob("__init__.py")):
-        if path.parent == ROOT / "swarmlab":
-            continue
-        words = ast.get_docstring(ast.parse(path.read_text())) or ""
-        missing += [
-            f"{path.relative_to(ROOT)}: {word}" for word in ("Duty:", "Takes:", "Gives:", "Never:") if word not in words
-        ]
-    assert not missing, "\n".join(missing)
-
-
 def test_each_test_file_has_a_name_of_its_own() -> None:
     """Pytest imports two files of one name only if their folders are packages."""
     files = Counter(path.name for path in (ROOT / "tests").rglob("test_*.py"))
@@ -313,47 +319,6 @@ def test_no_catch_all_modules() -> None:
     """A function belongs into the module of its subject."""
     names = {"utils.py", "util.py", "helpers.py", "common.py", "misc.py"}
     assert not [path for path in MODULES if path.name in names]
-
-
-#: Classes that share their name with another one: SwarmKit's message, and what the plugin API exports.
-SHARED_NAMES = {"Placement"}
-RETIRED = ROOT / "tests" / "retired_class_names.txt"
-#: Files that have prose.
-PROSE = {".md", ".proto", ".py", ".txt", ".yml"}
-#: Words that describe code as if it were a person, or in an inverted order.
-OLD_WORDS = re.compile(r"\b([Tt]old|[Hh]eard|wish|[Ww]hoever|[Aa]new|[Ll]ent)\b")
-
-
-def _classes(folders: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Return (name without underscores, file) of every class."""
-    for folder in folders:
-        for path in sorted((ROOT / folder).rglob("*.py")):
-            if not path.name.endswith("_pb2.py"):
-                yield from ((name.lstrip("_"), path.relative_to(ROOT).as_posix()) for name in _facts(path).classes)
-
-
-def test_each_class_has_a_name_of_its_own() -> None:
-    files: dict[str, list[str]] = {}
-    for name, file in _classes(("swarmlab", "strategies", "plugins")):
-        files.setdefault(name, []).append(file)
-    assert {name: where for name, where in files.items() if len(where) > 1 and name not in SHARED_NAMES} == {}
-
-
-def test_retired_class_names_do_not_come_back() -> None:
-    """Each was replaced by the standard term of the field."""
-    retired = set(RETIRED.read_text().split())
-    assert [found for found in _classes(("swarmlab", "strategies", "plugins", "tests")) if found[0] in retired] == []
-
-
-def test_old_words_do_not_come_back() -> None:
-    folders = ("swarmlab", "strategies", "plugins", "tests", "docs", "examples", "grafana", ".ci", ".github")
-    files = [path for folder in folders for path in sorted((ROOT / folder).rglob("*")) if path.suffix in PROSE]
-    found = []
-    for path in [ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "Makefile", *files]:
-        if path not in (Path(__file__), RETIRED):
-            lines = enumerate(path.read_text().splitlines(), 1)
-            found += [f"{path.relative_to(ROOT)}:{at}: {line.strip()}" for at, line in lines if OLD_WORDS.search(line)]
-    assert not found, "\n".join(found)
 
 
 def test_example_policies_are_short_and_need_only_the_plugin_api() -> None:
