@@ -1,7 +1,12 @@
-"""Timeouts of tests, long enough for a busy machine."""
+"""Waiting in tests, with timeouts that are long enough for a busy machine."""
 
+import asyncio
+import inspect
 import time
 from collections.abc import Callable, Sequence
+from typing import Any
+
+from swarmlab.bench import polling
 
 #: Timeout for events that normally take up to a few seconds. Less than the timeout of a test.
 PATIENCE_SECONDS = 120
@@ -9,10 +14,31 @@ PATIENCE_SECONDS = 120
 
 def wait_until(holds: Callable[[], object], describe: Callable[[], object], pause: float = 0.02) -> None:
     """Wait until `holds` is true. After the timeout, raise with the text that `describe` returns."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, describe()
-        time.sleep(pause)
+    polling.wait_until(holds, describe, PATIENCE_SECONDS, pause=pause, ignored=(), raises=AssertionError)
+
+
+async def until(
+    find: Callable[[], Any],
+    what: str | Callable[[], object] = "",
+    seconds: float = PATIENCE_SECONDS,
+    *,
+    pause: float = 0.005,
+    ignored: tuple[type[Exception], ...] = (),
+) -> Any:
+    """Return the first true result of `find`, which may be asynchronous. Errors in `ignored` count as false."""
+    deadline = time.monotonic() + seconds
+    while True:
+        failure = ""
+        try:
+            found = find()
+            if result := await found if inspect.isawaitable(found) else found:
+                return result
+        except ignored as error:
+            failure = f" ({error})"
+        assert time.monotonic() < deadline, (
+            f"not true after {seconds:g} s{failure}: {what() if callable(what) else what}"
+        )
+        await asyncio.sleep(pause)
 
 
 def with_timeout_flag(words: Sequence[str]) -> list[str]:

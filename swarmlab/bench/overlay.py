@@ -15,10 +15,11 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.engine_cluster import EngineCluster, TaskContainer, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster, TaskContainer
 from swarmlab.bench.overlay_change import measure_change
 from swarmlab.bench.overlay_load import CLIENT_FLAGS, IDLE, WEB_SERVER, find_virtual_address, send_load, to_monotonic
+from swarmlab.bench.polling import wait_until
 
 CASES = ("traffic", "new-task", "change")
 PROGRAMS = ("iperf3", "wrk", "haproxy")
@@ -76,7 +77,7 @@ def _measure_on_engines(bench: OverlayBench, progress: ProgressCallback) -> dict
         for host in hosts:
             host.import_busybox(_IMAGE, programs=PROGRAMS)
         figures["engine"] = hosts[_MANAGER].docker("version", "--format", "{{.Server.Version}}")
-        cluster = EngineCluster(hosts)
+        cluster = NodeCluster(hosts)
         cluster.create()
         cluster.cli("network", "create", "--driver", "overlay", _NETWORK)
         _create_service(cluster, "client", "--mode", "global", *CLIENT_FLAGS, _IMAGE, *IDLE)
@@ -88,7 +89,7 @@ def _measure_on_engines(bench: OverlayBench, progress: ProgressCallback) -> dict
     return figures
 
 
-def _create_service(cluster: EngineCluster, name: str, *words: str) -> None:
+def _create_service(cluster: NodeCluster[EngineHosts], name: str, *words: str) -> None:
     cluster.cli("service", "create", "--name", name, "--network", _NETWORK, *words)
 
 
@@ -104,7 +105,10 @@ def _wait_answer(run: _ClientCommand, server: str) -> None:
 
 
 def _measure_new_tasks(
-    cluster: EngineCluster, clients: Mapping[str, TaskContainer], bench: OverlayBench, progress: ProgressCallback
+    cluster: NodeCluster[EngineHosts],
+    clients: Mapping[str, TaskContainer],
+    bench: OverlayBench,
+    progress: ProgressCallback,
 ) -> dict[str, float]:
     """Start a task on one node after the other. Return the median and the longest time until it answers on all."""
     seconds = []
@@ -118,7 +122,7 @@ def _measure_new_tasks(
     return {"median": round(median(seconds), 3), "max": round(max(seconds), 3)}
 
 
-def _time_first_task(cluster: EngineCluster, clients: Mapping[str, TaskContainer], service: str) -> float:
+def _time_first_task(cluster: NodeCluster[EngineHosts], clients: Mapping[str, TaskContainer], service: str) -> float:
     """Scale a service to one task. Return the time from its state `running` until the last node has an answer."""
     address = wait_until(partial(find_virtual_address, cluster, service), f"{service} has a virtual address")
     with ExitStack() as stack:
@@ -141,7 +145,7 @@ def _time_first_task(cluster: EngineCluster, clients: Mapping[str, TaskContainer
 
 
 def _measure_traffic(
-    cluster: EngineCluster, client: TaskContainer, bench: OverlayBench, progress: ProgressCallback
+    cluster: NodeCluster[EngineHosts], client: TaskContainer, bench: OverlayBench, progress: ProgressCallback
 ) -> dict[str, dict[str, float]]:
     """Return {figure: its median for each server, and the ratios to Docker's}."""
     progress("starting a Docker Swarm")

@@ -1,11 +1,12 @@
-"""Servers and clients on the overlay networks of an `EngineCluster`."""
+"""Servers and clients on the overlay networks of a `NodeCluster`."""
 
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
 
-from swarmlab.bench.engine_cluster import EngineCluster, TaskContainer
+from swarmlab.bench.engine_hosts import EngineHosts
+from swarmlab.bench.node_cluster import NodeCluster, TaskContainer
 from swarmlab.bench.ports import connection_load
 from swarmlab.bench.ports.hosts import find_tool
 from swarmlab.bench.ports.hosts_cluster import ANSWER_SECONDS, LoadRun, start_clients
@@ -28,7 +29,9 @@ CLIENT_FLAGS = ("--sysctl", "net.ipv4.tcp_tw_reuse=1", "--stop-signal", "SIGKILL
 IDLE = ("sleep", "86400")
 
 
-def start_in_task(cluster: EngineCluster, task: TaskContainer, *program: str) -> AbstractContextManager[MessageSocket]:
+def start_in_task(
+    cluster: NodeCluster[EngineHosts], task: TaskContainer, *program: str
+) -> AbstractContextManager[MessageSocket]:
     """Run a Python file with the network and the name server of a task, whose image needs no Python."""
     host = cluster.hosts[task.host]
     pid, servers = host.docker("inspect", "--format", "{{.State.Pid}}\n{{.ResolvConfPath}}", task.container).split("\n")
@@ -39,14 +42,16 @@ def start_in_task(cluster: EngineCluster, task: TaskContainer, *program: str) ->
 
 
 @contextmanager
-def send_load(cluster: EngineCluster, task: TaskContainer, addresses: Sequence[str], rate: float) -> Iterator[LoadRun]:
+def send_load(
+    cluster: NodeCluster[EngineHosts], task: TaskContainer, addresses: Sequence[str], rate: float
+) -> Iterator[LoadRun]:
     """Send requests from a task to each HOST:PORT in turn, over `rate` new connections a second in total."""
     arguments = ("tcp", ",".join(addresses), str(rate), str(ANSWER_SECONDS))
     with start_in_task(cluster, task, connection_load.__file__, *arguments) as messages:
         yield LoadRun(messages)
 
 
-def find_virtual_address(cluster: EngineCluster, service: str) -> str:
+def find_virtual_address(cluster: NodeCluster[EngineHosts], service: str) -> str:
     """Return the virtual address of a service that is on one network; empty if it has none."""
     template = "{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}"
     return cluster.docker("service", "inspect", "--format", template, service).partition("/")[0]

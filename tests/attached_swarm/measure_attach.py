@@ -20,8 +20,10 @@ from typing import Any
 
 import aiohttp
 from aiohttp import web
+from waiting import until
 
 from swarmlab import api
+from swarmlab.bench.process_usage import read_cpu_seconds
 from swarmlab.edges.grpc.client import Client
 
 RECORDED = Path(__file__).parents[1] / "docker_json" / "engine-28.5.2.json"
@@ -107,29 +109,19 @@ async def serve(path: str) -> None:
     await asyncio.Event().wait()
 
 
-def processor_seconds(pid: int) -> float:
-    """Return what the process and its children have used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    own = sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
-    return own + sum(processor_seconds(int(child)) for child in children)
-
-
 async def measure(folder: Path) -> None:
     """Print the figures."""
     engine, socket = folder / "docker.sock", folder / "control.sock"
     environment = {**os.environ, "DOCKER_HOST": f"unix://{engine}", "XDG_RUNTIME_DIR": str(folder)}
     server = await asyncio.create_subprocess_exec(sys.executable, __file__, str(engine))
-    while not engine.exists():  # noqa: ASYNC110 - another process creates it
-        await asyncio.sleep(POLL_SECONDS)
+    await until(engine.exists, pause=POLL_SECONDS)
     words = ("attach", "--state-dir", str(folder / "state"), "--socket", str(socket))
     attach = await asyncio.create_subprocess_exec(*SWARMLAB, *words, env=environment, stdout=asyncio.subprocess.DEVNULL)
-    while not socket.exists():  # noqa: ASYNC110
-        await asyncio.sleep(POLL_SECONDS)
+    await until(socket.exists, pause=POLL_SECONDS)
     await asyncio.sleep(5)  # for what happens only at the start
-    begin = processor_seconds(attach.pid)
+    begin = read_cpu_seconds(attach.pid)
     await asyncio.sleep(IDLE_SECONDS)
-    used = processor_seconds(attach.pid) - begin
+    used = read_cpu_seconds(attach.pid) - begin
     print(f"attached, when nothing happens: {100 * used / IDLE_SECONDS:.1f} % of one processor", flush=True)
     async with Client(socket) as client:
         connector = aiohttp.UnixConnector(str(engine))

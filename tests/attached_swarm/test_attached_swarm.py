@@ -1,9 +1,8 @@
 """Attached to a swarm whose managers are swarmlab's own; for moves, to a model of stock ones."""
 
-import asyncio
 import copy
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 from attached_swarm.fake_engine import model_engine
 from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from waiting import until
 
 from swarmlab import api
 from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
@@ -69,7 +68,7 @@ class SwarmWithWorkers:
 
     async def until_spread(self, *wanted: int) -> None:
         """Wait until the nodes run these numbers of tasks."""
-        await until(lambda: self._is_spread(sorted(wanted)))
+        await until(lambda: self._is_spread(sorted(wanted)), pause=0.05)
 
     async def _is_spread(self, wanted: list[int]) -> bool:
         return sorted(Counter((await self.tasks()).values()).values()) == wanted
@@ -77,13 +76,6 @@ class SwarmWithWorkers:
     async def all_ready(self) -> bool:
         """Return whether no worker is down."""
         return all(node.status.state == api.NodeState.READY for node in await self.client.list_nodes())
-
-
-async def until(holds: Callable[[], Awaitable[bool]]) -> None:
-    """Wait until `holds` returns true."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await holds():  # noqa: ASYNC110 - another cluster reaches it
-            await asyncio.sleep(0.05)
 
 
 @pytest.fixture
@@ -94,7 +86,7 @@ async def swarm(tmp_path: Path) -> AsyncIterator[SwarmWithWorkers]:
     config = EmbeddedConfig(executor="sim", workers=3, socket=socket, seed=1, heartbeat=api.seconds(1))
     async with EmbeddedCluster(config) as cluster, Client(config.socket) as client:
         found = SwarmWithWorkers(cluster, client, tmp_path / "run")
-        await until(found.all_ready)
+        await until(found.all_ready, pause=0.05)
         await client.create_service(web(6))
         await found.until_spread(2, 2, 2)
         yield found
@@ -124,7 +116,7 @@ async def test_a_returned_node_gets_tasks_on_request(tmp_path: Path) -> None:
         plan = await client.rebalance_plan(api.RebalanceOrder())
         started = await client.rebalance_apply(api.RebalanceOrder(check_index=plan.check_index))
         assert (started.number, started.notes) == (1, plan.notes)
-        await until(lambda: _has_ended(client))
+        await until(lambda: _has_ended(client), pause=0.05)
         [result] = (await client.rebalance_status()).plans[0].results
         assert (await client.explain(result.new_task)).summary == "moved to w3: w1 has 2 tasks of web, w3 has 0"
         assert [task.annotations.labels for task in await client.list_tasks()] == [{}] * 4
@@ -153,7 +145,7 @@ async def test_a_returned_node_gets_tasks_by_itself(tmp_path: Path, caplog: pyte
     async with attach_to(swarm, tmp_path, auto=True, state_dir=state, settings={"allow": "one-replica"}) as client:
         await client.rebalance_configure({"cooldown": "1h"})
         swarm.down.clear()
-        await until(lambda: _has_ended(client))
+        await until(lambda: _has_ended(client), pause=0.05)
     assert "mover moved service_name=web from_name=w1 to_name=w3" in caplog.text
     async with attach_to(swarm, tmp_path, state_dir=state) as client:
         status = await client.rebalance_status()
@@ -175,10 +167,10 @@ async def test_a_node_that_is_lost_during_a_move_halts_nothing(tmp_path: Path, m
 
     async with attach_to(swarm, tmp_path) as client:
         await client.rebalance_apply(api.RebalanceOrder())
-        await until(is_starting)
+        await until(is_starting, pause=0.05)
         swarm.cut_power("w2")
         swarm.hanging.clear()
-        await until(is_over)
+        await until(is_over, pause=0.05)
         assert (await client.rebalance_status()).halted == ""
 
 
@@ -207,7 +199,7 @@ async def test_a_deployment_between_two_requests_of_a_reading_halts_nothing(tmp_
         AttachedSwarm(config, SwarmConnection(DeployingEngine(address))) as attached,
     ):
         attached.core.rebalance_apply(api.RebalanceOrder())
-        await until(is_over)
+        await until(is_over, pause=0.05)
         assert attached.core.rebalance_status().halted == ""
 
 
@@ -242,9 +234,9 @@ async def test_a_strategy_that_keeps_failing_has_no_empty_plan(swarm: SwarmWithW
 async def test_strategies_decide_about_the_tasks_that_others_place(swarm: SwarmWithWorkers) -> None:
     async with swarm.attach(shadow=("binpack",)) as client:
         [service] = await swarm.client.list_services()
-        await until(lambda: _is_shadowing(client))
+        await until(lambda: _is_shadowing(client), pause=0.05)
         await swarm.client.update_service(service.id, service.meta.version.index, web(9))
-        await until(lambda: _has_compared(client, 3))
+        await until(lambda: _has_compared(client, 3), pause=0.05)
         new = max(await client.list_tasks(), key=lambda task: task.slot)
         explanation = await client.explain(new.id)
         assert "which the swarm's own managers chose; strategy rebalance would have chosen" in explanation.summary

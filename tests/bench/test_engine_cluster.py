@@ -3,8 +3,8 @@
 import pytest
 from interop.hosts import engine_programs, missing
 
-from swarmlab.bench.engine_cluster import EngineCluster
 from swarmlab.bench.engine_hosts import IMAGE, EngineHosts
+from swarmlab.bench.node_cluster import NodeCluster
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(missing()), reason=f"needs {missing()}")]
 
@@ -15,11 +15,11 @@ def test_a_host_boots_without_its_links_and_joins_again():
         second = hosts["n2"]
         assert second.run("cat", "/proc/sys/net/ipv4/ip_forward") == "0\n"
         hosts.start_engines("n1", "n2")
-        cluster = EngineCluster(hosts)
+        cluster = NodeCluster(hosts)
         cluster.create("--dispatcher-heartbeat", "1s")
         cluster.cli("service", "create", "--name", "web", "--mode", "global", IMAGE, "sleep", "1000")
         _, task = cluster.wait_tasks("web", 2)
-        assert (task.host, cluster.leader()) == ("n2", "n1")
+        assert (task.host, cluster.leader().name) == ("n2", "n1")
         assert cluster.docker("service", "ls", "--format", "{{.Name}}") == "web"
         assert "nameserver 10.0.0.254" in cluster.exec(task, "cat", "/etc/resolv.conf")
         assert "1 packets received" in cluster.exec(task, "ping", "-c", "1", "localhost")

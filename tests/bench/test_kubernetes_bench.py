@@ -12,8 +12,8 @@ from leftovers import left_behind
 
 from swarmlab.bench.kubernetes.manifests import GPU, make_nodes, make_workloads
 from swarmlab.bench.kubernetes.openb import draw_order
-from swarmlab.bench.kubernetes.process_usage import read_cpu_seconds, read_memory_bytes
 from swarmlab.bench.kubernetes.rule_check import count_broken_rules
+from swarmlab.bench.process_usage import read_cpu_seconds, read_memory_bytes
 from swarmlab.cli.main import main
 from swarmlab.traces.formats.openb import OpenbTask
 

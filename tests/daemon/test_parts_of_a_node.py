@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import HOUR, Instant, NodeRole, StateError, SwarmInitRequest
 from swarmlab.daemon import DaemonConfig
@@ -123,9 +123,8 @@ async def test_a_rotation_of_the_storage_key_is_completed_after_a_restart(tmp_pa
     async with a_manager(tmp_path, FIRST):
         pass
     KeyFile(path).rotate()
-    async with a_manager(tmp_path, FIRST._replace(manager=None)), asyncio.timeout(PATIENCE_SECONDS):
-        while KeyFile(path).is_rotating:  # noqa: ASYNC110 - another thread writes it
-            await asyncio.sleep(0.01)
+    async with a_manager(tmp_path, FIRST._replace(manager=None)):
+        await until(lambda: not KeyFile(path).is_rotating)
     async with a_manager(tmp_path, FIRST._replace(manager=None)) as runner:
         assert [node.id for node in runner.manager.view.nodes()] == [FIRST.record.node_id]
 

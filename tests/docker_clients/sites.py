@@ -9,9 +9,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import docker
+from fleet.inspected_node import InspectedNode
 from interop.hosts import Host, Hosts, end
-from interop.steps import Steps
-from interop.swarmlab_host import SwarmlabHost
 from waiting import wait_until
 
 #: Image that all hosts have.
@@ -133,10 +132,10 @@ def swarmlab_site() -> Iterator[DockerSite]:
     """Start swarmlab's nodes, each with an Engine for its containers. They are in no swarm."""
     with Hosts("one", "two") as hosts:
         hosts.start_engines("one", "two")
-        nodes = [SwarmlabHost(host, Steps(), executor="docker") for host in hosts]
+        nodes = [InspectedNode(host, "docker") for host in hosts]
         for node in nodes:
-            node.start()
-        sockets = {node.host.name: f"unix://{node.state}/docker.sock" for node in nodes}
+            node.start(wait=True)
+        sockets = {node.name: f"unix://{node.state_dir}/docker.sock" for node in nodes}
         with contextlib.closing(DockerSite("swarmlab", hosts, sockets)) as site:
             yield site
 

@@ -1,11 +1,11 @@
 """Programs with aiodocker."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from datetime import datetime
 
 import pytest
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from docker_clients.sites import IMAGE, DockerSite
 
@@ -23,13 +23,6 @@ async def client(swarm: DockerSite) -> AsyncIterator[aiodocker.Docker]:
         yield client
 
 
-async def eventually(holds: Callable[[], Awaitable[object]]) -> None:
-    """Wait until the result of `holds` is true."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await holds():  # noqa: ASYNC110 - nothing announces it
-            await asyncio.sleep(0.1)
-
-
 async def test_service_from_create_to_delete(client: aiodocker.Docker, swarm: DockerSite) -> None:
     for host in swarm.sockets:
         swarm.shell(f"docker tag {IMAGE} busybox:other", on=host)
@@ -41,7 +34,7 @@ async def test_service_from_create_to_delete(client: aiodocker.Docker, swarm: Do
         tasks = await client.tasks.list(filters={"service": "web", "desired-state": "running"})
         return [task["Status"]["State"] for task in tasks] == ["running"] * 2
 
-    await eventually(both_run)
+    await until(both_run, pause=0.1)
     service = await client.services.inspect(created["ID"])
     assert service["Spec"]["TaskTemplate"]["ContainerSpec"] == {**TEMPLATE["ContainerSpec"], "Isolation": "default"}
     assert [each["Spec"]["Name"] for each in await client.services.list(filters={"label": "a=1"})] == ["web"]
@@ -49,7 +42,7 @@ async def test_service_from_create_to_delete(client: aiodocker.Docker, swarm: Do
     async def both_printed() -> bool:
         return await client.services.logs("web", stdout=True) == ["started\n"] * 2
 
-    await eventually(both_printed)
+    await until(both_printed, pause=0.1)
 
     assert await client.services.update("web", service["Version"]["Index"], image="busybox:other") is True
     changed = await client.services.inspect("web")
@@ -65,8 +58,8 @@ async def test_service_from_create_to_delete(client: aiodocker.Docker, swarm: Do
                 raise
             return False  # The orchestrator changed the state of the update at the same time.
 
-    await eventually(rolled_back)
-    await eventually(both_run)
+    await until(rolled_back, pause=0.1)
+    await until(both_run, pause=0.1)
 
     [task, *_] = await client.tasks.list(filters={"service": "web"})
     assert (await client.tasks.inspect(task["ID"]))["ServiceID"] == created["ID"]

@@ -3,12 +3,11 @@
 import asyncio
 import contextlib
 import re
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from fleet.fleet_harness import PATIENCE_SECONDS
 from fleet.manual_machine import ManualHosts, ManualMachine
 from interop.hosts import engine_programs
+from waiting import until
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
@@ -60,16 +59,13 @@ def find_token(printed: str) -> str:
 
 async def until_equal(read: Callable[[], Awaitable[object]], wanted: object) -> None:
     """Wait until `read` returns that value. An error of the cluster counts as another value."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            seen = await read()
-        except api.SwarmlabError as error:
-            seen = error
-        if seen == wanted:
-            return
-        assert time.monotonic() < deadline, f"seen {seen!r}, wanted {wanted!r}"
-        await asyncio.sleep(0.5)
+    seen = [None]
+
+    async def is_equal() -> bool:
+        seen.append(await read())
+        return seen[-1] == wanted
+
+    await until(is_equal, lambda: f"seen {seen[-1]!r}, wanted {wanted!r}", pause=0.5, ignored=(api.SwarmlabError,))
 
 
 async def list_nodes(manager: ManualMachine) -> dict[str, api.Node]:

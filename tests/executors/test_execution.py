@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 
 import pytest
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.agent.exec import (
     AddressesFound,
@@ -170,9 +170,7 @@ async def bench() -> AsyncIterator[Bench]:
 
 async def until_begun(bench: Bench, name: str) -> None:
     """Let the loop run until the operation has started."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while (name, TASK.id) not in bench.executor.done:  # noqa: ASYNC110 - one turn of the loop is all it takes
-            await asyncio.sleep(0)
+    await until(lambda: (name, TASK.id) in bench.executor.done, pause=0)
 
 
 @pytest.mark.parametrize(
@@ -378,9 +376,7 @@ async def test_describe_answers_with_a_description_or_the_reason(
 async def test_configure_is_handed_on_and_its_failure_is_logged(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
     bench.execution.configure(Configure(node=Node()))
     bench.execution.configure(Configure())
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while len(bench.executor.configured) < 2:  # noqa: ASYNC110 - one turn of the loop is all it takes
-            await asyncio.sleep(0)
+    await until(lambda: len(bench.executor.configured) >= 2, pause=0)
     assert bench.executor.configured == [Node(), None]
     assert "configure_failed error=no node" in caplog.text
 

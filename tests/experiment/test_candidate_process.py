@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -11,6 +10,7 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab.api import MILLISECOND, Duration, PluginError
+from swarmlab.bench import polling
 from swarmlab.experiment.runs import Run, RunResult
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
@@ -60,10 +60,7 @@ def test_what_it_started_ends_with_it(tmp_path: Path) -> None:
     with pytest.raises(LimitExceeded, match=r"mine: place: took longer than 0.5 s and was ended; at .* 1 task waited"):
         run(tmp_path, act, decision=Duration(500 * MILLISECOND))
     child = Path(f"/proc/{(tmp_path / 'child').read_text()}/stat")
-    deadline = time.monotonic() + 10
-    while child.exists() and child.read_text().split()[2] != "Z":
-        assert time.monotonic() < deadline, "the program still runs"
-        time.sleep(0.01)
+    polling.wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "it has ended", 10)
     with pytest.raises(PluginError, match="PermissionError"):
         run(tmp_path, 'subprocess.run(["true"], start_new_session=True)')
 

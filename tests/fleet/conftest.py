@@ -24,7 +24,7 @@ SMALL_DISK = 64
 def founded_fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FleetHarness]:
     """Three managers and three workers."""
     with FleetHarness(init=INIT, logs=tmp_path_factory.mktemp("logs")) as fleet:
-        if fleet.hosts is not None:
+        if fleet.apart:
             for manager in fleet.managers:
                 fleet.small_disk(manager.name, SMALL_DISK)
         asyncio.run(fleet.found())
@@ -41,7 +41,7 @@ def fleet(founded_fleet: FleetHarness) -> FleetHarness:
 @pytest.fixture
 def apart(fleet: FleetHarness) -> FleetHarness:
     """The same on separate hosts, which can be partitioned."""
-    if fleet.hosts is None:
+    if not fleet.apart:
         pytest.skip(f"hosts of their own need {lacks_hosts()}")
     return fleet
 

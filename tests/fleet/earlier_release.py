@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def unpack_release(commit: str, parent: Path) -> Path:
-    """Return a new directory in `parent` with the program of that commit, for `FleetNode.version`."""
+    """Return a new directory in `parent` with the program of that commit, for `HostNode.version`."""
     git = shutil.which("git")
     found = git and subprocess.run([git, "archive", commit, *PACKAGES], cwd=ROOT, capture_output=True)
     if not found or found.returncode:
@@ -24,7 +24,7 @@ def unpack_release(commit: str, parent: Path) -> Path:
     for path, name in PACKAGES.items():
         if path != name:
             (folder / path).rename(folder / name)
-    # As `FleetNode.start` does. This also compiles the modules, which each node would do at the same time.
+    # As `HostNode.start` does. This also compiles the modules, which each node would do at the same time.
     words = [sys.executable, "-c", "import swarmlab.daemon; print(swarmlab.__file__)"]
     imported = subprocess.run(words, cwd=folder, env={"PYTHONPATH": str(folder)}, capture_output=True, text=True)
     assert imported.stdout.strip() == str(folder / "swarmlab/__init__.py"), f"nodes run {commit}\n{imported.stderr}"

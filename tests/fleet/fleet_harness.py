@@ -2,27 +2,23 @@
 
 import asyncio
 import contextlib
-import os
 import shutil
 import signal
-import subprocess
-import tempfile
-import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from itertools import zip_longest
 from pathlib import Path
-from typing import Self
+from typing import Any, Self, cast
 
-from command_line import SWARMLAB, run_command
-from interop.hosts import Host, Hosts, run, tool
+from interop.hosts import missing_tools, run, tool
+from waiting import PATIENCE_SECONDS, until
 
+from fleet.inspected_node import LOOPBACK, InspectedNode
 from swarmlab.api import (
     KINDS,
     Annotations,
     ContainerSpec,
     DaemonState,
-    DaemonStatus,
     Node,
     NodeRole,
     NodeState,
@@ -31,6 +27,7 @@ from swarmlab.api import (
     RestartCondition,
     RestartPolicy,
     ServiceSpec,
+    StateError,
     StoreObject,
     SwarmlabError,
     Task,
@@ -39,16 +36,13 @@ from swarmlab.api import (
     UpdateConfig,
     seconds,
 )
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, unmount_below
 from swarmlab.daemon.recovery import view_with_log
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.stored_logs import open_raft_log
 from swarmlab.edges.grpc.client import Client
 from swarmlab.node import RecoveredState
 from swarmlab.store import Snapshot
 
-PORT = 2377
-#: Timeout for events that normally take a second or two, on a busy machine.
-PATIENCE_SECONDS = 120.0
 LOOK_SECONDS = 0.15
 #: An election takes one to two seconds. Heartbeats are rare, since several idle fleets run during a test.
 TICKS = ("--tick", "100", "--election-tick", "10", "--heartbeat-tick", "4")
@@ -57,9 +51,7 @@ MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
 
 def lacks_hosts() -> str:
     """Return what this machine lacks for separate hosts; empty if nothing."""
-    if os.geteuid() != 0:
-        return "root"
-    return ", ".join(name for name in ("ip", "nsenter", "iptables", "mount") if not tool(name))
+    return missing_tools("iptables", "mount")
 
 
 def a_service(name: str, marker: str, replicas: int) -> ServiceSpec:
@@ -86,118 +78,29 @@ def programs(marker: str) -> frozenset[int]:
     return frozenset(found)
 
 
-class FleetNode:
-    """A daemon that can be started, stopped and killed."""
-
-    def __init__(self, name: str, home: Path, host: Host | None, flags: Iterable[str]) -> None:
-        self.name = name
-        self.home = home
-        self.host = host
-        self.flags = tuple(flags)
-        #: Directory of another version of the program; None: this one.
-        self.version: Path | None = None
-        self.state_dir = home / "state"
-        self.log = home / "daemon.log"
-        self.process: subprocess.Popen[bytes] | None = None
-        self.node_id = ""
-        self.addr = ""
-
-    @property
-    def socket(self) -> Path:
-        """The local socket."""
-        return self.state_dir / "swarmlab.sock"
-
-    @property
-    def runs(self) -> bool:
-        """Whether the process exists."""
-        return self.process is not None and self.process.poll() is None
+class LoopbackHost(NetworkHost):
+    """A directory in place of a host: its processes have the network of this machine."""
 
     def words(self, *command: str) -> list[str]:
-        """Return the command, on this node's host."""
-        return self.host.words(*command) if self.host is not None else list(command)
+        return list(command)
 
-    def start(self) -> None:
-        """Start the process without waiting for it."""
-        assert not self.runs, f"{self.name} runs"
-        listen = f"{self.host.address}:{PORT}" if self.host is not None else "127.0.0.1:0"
-        with self.log.open("ab") as output:
-            self.process = subprocess.Popen(
-                self.words(
-                    *SWARMLAB, "daemon", "--state-dir", str(self.state_dir), "--hostname", self.name,
-                    "--listen-addr", listen, *TICKS, *self.flags,
-                ),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                cwd=self.version,
-                env={**os.environ, **({"PYTHONPATH": str(self.version)} if self.version is not None else {})},
-                start_new_session=True,
-            )  # fmt: skip
 
-    def kill(self) -> None:
-        """Send SIGKILL."""
-        self._end(signal.SIGKILL)
+class LoopbackHosts(NetworkHosts[LoopbackHost]):
+    def __enter__(self) -> Self:
+        for name in self._names:
+            self.hosts[name] = self._kind(name, "", LOOPBACK, self._home / name)
+            self.hosts[name].home.mkdir(mode=0o700)
+        return self
 
-    def stop(self) -> None:
-        """Send SIGTERM, and wait for the end."""
-        self._end(signal.SIGTERM)
-
-    def _end(self, number: int) -> None:
-        process, self.process = self.process, None
-        if process is None:
-            return
-        process.send_signal(number)
-        try:
-            process.wait(40)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-            raise AssertionError(f"{self.name} did not end by signal {number}\n{self.tail()}") from None
-
-    def cli(self, *words: str, text: str = "", check: bool = True) -> str:
-        """Return the output of `swarmlab WORDS` on this node; with `check`, repeat it until it succeeds."""
-        done = run_command(words, self.socket, text)
-        differences = done.out + ("" if check else done.err)
-        assert not check or done.code == 0, f"{self.name}: {words}: {done.out}{done.err}\n{self.tail()}"
-        return differences.strip()
-
-    async def status(self) -> DaemonStatus | None:
-        """Return the status of the process; None if it does not answer."""
-        try:
-            async with Client(self.socket, timeout=5) as client:
-                return await client.node_process()
-        except SwarmlabError:
-            return None
-
-    async def is_at(self, *states: DaemonState) -> bool:
-        """Return whether the process answers, and has one of these states."""
-        status = await self.status()
-        return status is not None and status.state in states
-
-    def tail(self, lines: int = 25) -> str:
-        """Return the end of its log."""
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
-
-    async def stored_state(self) -> Snapshot:
-        """Return the state in the log of a stopped manager, with all entries applied."""
-        return view_with_log(self.read_log())
-
-    def read_log(self) -> RecoveredState:
-        """Return the manager's last snapshot and the entries after it. The process does not run."""
-        assert not self.runs, f"{self.name} runs"
-        state = StateDirectory(self.state_dir)
-        try:
-            with open_raft_log(state, None) as recovered:
-                assert recovered is not None, f"{self.name} has no log"
-                return recovered
-        finally:
-            state.release()
+    def close(self) -> None:
+        unmount_below(self._home)
+        shutil.rmtree(self._home)
 
 
 class FleetHarness:
     """Managers that take no tasks, and workers with the process executor.
 
-    An async context. On exit, all its processes, hosts, mounts and files are deleted.
+    A context. On exit, all its processes, hosts, mounts and files are deleted.
 
     Args:
         managers, workers: Their names. The first manager creates the swarm.
@@ -217,97 +120,58 @@ class FleetHarness:
     ) -> None:
         self._managers, self._workers = tuple(managers), tuple(workers)
         self._init = tuple(init)
-        self._apart = not lacks_hosts() if apart is None else apart
+        self.apart = not lacks_hosts() if apart is None else apart
         self._logs = logs
-        self._stack = contextlib.ExitStack()
-        self._mounts: list[Path] = []
-        self.hosts: Hosts | None = None
-        self.members: dict[str, FleetNode] = {}
 
     def __enter__(self) -> Self:
-        try:
-            self._place()
-        except BaseException:
-            self._stack.close()
-            raise
+        names = (*self._managers, *self._workers)
+        with contextlib.ExitStack() as stack:
+            hosts = NetworkHosts(NetworkHost, *names) if self.apart else LoopbackHosts(LoopbackHost, *names)
+            self.hosts = stack.enter_context(hosts)
+            self.cluster = NodeCluster(self.hosts, len(self._managers), TICKS, kind=InspectedNode)
+            self.members = cast("dict[str, InspectedNode]", self.cluster.members)
+            self.managers = [self[name] for name in self._managers]
+            self.workers = [self[name] for name in self._workers]
+            self.sockets = [manager.socket for manager in self.managers]
+            for member in self.members.values():
+                member.executor = "sim" if member in self.managers else "process"
+                member.env = {"SWARMLAB_OVERLAY": "off"}  # On the loopback it would change this machine's network.
+            stack.callback(self._end)
+            self._stack = stack.pop_all()
         return self
 
     def __exit__(self, *failure: object) -> None:
         self._stack.close()
 
-    def _place(self) -> None:
-        names = (*self._managers, *self._workers)
-        if self._apart:
-            self.hosts = self._stack.enter_context(Hosts(*names))
-            homes = {name: self.hosts[name].home for name in names}
-        else:
-            folder = Path(tempfile.mkdtemp(prefix="swlf-"))
-            self._stack.callback(shutil.rmtree, folder)
-            homes = {name: folder / name for name in names}
-            for home in homes.values():
-                home.mkdir(mode=0o700)
-        self._stack.callback(self._unmount)
-        for name, home in homes.items():
-            executor = "sim" if name in self._managers else "process"
-            host = self.hosts[name] if self.hosts is not None else None
-            self.members[name] = FleetNode(name, home, host, ("--executor", executor))
-        self._stack.callback(self._end)
-
     def _end(self) -> None:
         """Stop workers first: otherwise they would search for other managers."""
         for member in reversed(self.members.values()):
-            with contextlib.suppress(AssertionError):
+            with contextlib.suppress(StateError):
                 member.stop()
             if self._logs is not None and member.log.exists():
                 shutil.copy(member.log, self._logs / f"{member.name}.log")
 
-    def _unmount(self) -> None:
-        for point in self._mounts:
-            run("umount", str(point))
-
-    def __getitem__(self, name: str) -> FleetNode:
+    def __getitem__(self, name: str) -> InspectedNode:
         return self.members[name]
-
-    @property
-    def managers(self) -> tuple[FleetNode, ...]:
-        """The managers."""
-        return tuple(self.members[name] for name in self._managers)
-
-    @property
-    def workers(self) -> tuple[FleetNode, ...]:
-        """The workers."""
-        return tuple(self.members[name] for name in self._workers)
 
     def small_disk(self, name: str, megabytes: int) -> None:
         """Give a node a state directory of that size. Call it before the start."""
         point = self.members[name].state_dir
         point.mkdir(mode=0o700)
         run("mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=700", "tmpfs", str(point))
-        self._mounts.append(point)
 
     async def found(self) -> None:
         """Start all nodes, create the swarm, join it, and wait until it is complete."""
-        for member in self.members.values():
-            member.start()
-        for member in self.members.values():
-            await self.until(lambda member=member: member.status(), f"{member.name} answers")
-        first = self.managers[0]
-        first.cli("swarm", "init", "--availability", "drain", *self._init)
-        await self.introduce(first)
-        for role, members in (("manager", self.managers[1:]), ("worker", self.workers)):
-            token = first.cli("swarm", "join-token", "-q", role)
-            flags = ("--availability", "drain") if role == "manager" else ()
-            # One after the other, since the group accepts only one change at a time.
-            for member in members:
-                member.cli("swarm", "join", *flags, "--token", token, first.addr)
-                await self.introduce(member)
+        self.cluster.create(*self._init, drain=True)
         await self.until(self.is_whole, "the fleet is whole")
 
-    async def introduce(self, member: FleetNode) -> None:
-        """Store the member's present identity."""
-        status = await member.status()
-        assert status is not None, f"{member.name} does not answer\n{member.tail()}"
-        member.node_id, member.addr = status.node_id, status.advertise_addr
+    async def replace_program(self, member: InspectedNode, version: Path | None = None) -> None:
+        """Restart a node with another version, by default this one, and wait until it is back."""
+        member.stop()
+        member.version = version
+        member.start()
+        await self.until(member.has_session, f"{member.name} has a session")
+        await self.until(self.is_whole, f"{member.name} is back")
 
     async def repair(self) -> None:
         """Repair what an earlier test broke, and remove its services and configs."""
@@ -320,7 +184,7 @@ class FleetHarness:
                 member.start()
         for name, node in (await self.nodes()).items():
             if name in self._managers and node.spec.desired_role is NodeRole.WORKER:
-                (await self.leader()).cli("node", "promote", name)
+                (await self.manager_with_leader()).cli("node", "promote", name)
         await self.until(self.is_whole, "the fleet is whole again")
         await self._clear()
 
@@ -333,40 +197,20 @@ class FleetHarness:
         async with Client(member.socket, timeout=10) as client:
             yield client
 
-    async def manager_with_leader(self, *names: str) -> FleetNode:
+    async def manager_with_leader(self, *names: str) -> InspectedNode:
         """Return the first of these managers that answers and knows a leader."""
-        found: list[FleetNode] = []
 
-        async def look() -> bool:
+        async def find() -> InspectedNode | None:
             for name in names or self._managers:
-                status = await self.members[name].status()
-                if status is not None and status.leader_addr:
-                    found.append(self.members[name])
-                    return True
-            return False
+                if (status := await self[name].status()) and status.leader_addr:
+                    return self[name]
+            return None
 
-        await self.until(look, f"a manager of {names or self._managers} knows a leader")
-        return found[0]
+        return await self.until(find, f"a manager of {names or self._managers} knows a leader")
 
-    async def leader(self, *names: str) -> FleetNode:
-        """Return the leader by a majority of all managers. Only `managers` are queried, and only they are returned."""
-        found: list[FleetNode] = []
-
-        async def look() -> bool:
-            said: Counter[str] = Counter()
-            for name in names or self._managers:
-                status = await self.members[name].status()
-                if status is not None and status.leader_addr:
-                    said[status.leader_addr] += 1
-            for addr, number in said.items():
-                leader = next(member for member in self.managers if member.addr == addr)
-                if 2 * number > len(self._managers) and leader.runs and leader.name in (names or self._managers):
-                    found.append(leader)
-                    return True
-            return False
-
-        await self.until(look, "a leader")
-        return found[0]
+    async def leader(self, *names: str) -> InspectedNode:
+        """Wait until these managers agree that one of them leads, and return it."""
+        return await self.until(lambda: self.cluster.find_leader(*names), "a leader")
 
     async def nodes(self, *names: str) -> dict[str, Node]:
         """Return {hostname: its node}."""
@@ -391,22 +235,20 @@ class FleetHarness:
             for node in nodes.values()
         ) and {name for name, node in nodes.items() if node.manager_status is not None} == set(self._managers)
 
-    async def until(
-        self, holds: Callable[[], Awaitable[object]], what: str, patience: float = PATIENCE_SECONDS
-    ) -> None:
-        """Wait until `holds` is true. Errors of managers count as false."""
-        end = time.monotonic() + patience
-        trouble = ""
-        while time.monotonic() < end:
-            try:
-                if await holds():
-                    return
-                trouble = ""
-            except SwarmlabError as error:
-                trouble = f": {error}"
-            await asyncio.sleep(LOOK_SECONDS)
-        logs = [f"{member.name}: {await member.status()}\n{member.tail()}" for member in self.members.values()]
-        raise AssertionError("\n".join((f"{what}: it did not come within {patience:g} s{trouble}", *logs)))
+    async def until(self, find: Callable[[], object], what: str, patience: float = PATIENCE_SECONDS) -> Any:
+        """Return the first true result of `find`. Errors of managers count as false."""
+        try:
+            return await until(find, what, patience, pause=LOOK_SECONDS, ignored=(SwarmlabError,))
+        except AssertionError as error:
+            for member in self.members.values():
+                error.add_note(f"{member.name}: {await member.status()}\n{member.tail()}")
+            raise
+
+    async def is_down(self, name: str) -> bool:
+        return (await self.nodes())[name].status.state is NodeState.DOWN
+
+    async def has_no_tasks(self) -> bool:
+        return not await self.tasks()
 
     # Services
 
@@ -414,15 +256,15 @@ class FleetHarness:
         """Create a service of plain processes. Return {task: its node} once all run."""
         async with self.client() as client:
             await client.create_service(a_service(name, marker, replicas))
-        found: dict[str, str] = {}
+        return await self.until_running(marker, replicas)
 
-        async def all_run() -> bool:
-            found.clear()
-            found.update(running(await self.tasks(), marker))
-            return len(found) == replicas
+    async def until_running(self, marker: str, number: int, *names: str) -> dict[str, str]:
+        """Wait until these managers list so many running tasks with that marker. Return {task: its node}."""
 
-        await self.until(all_run, f"{replicas} tasks of {name} run")
-        return found
+        async def find() -> dict[str, str]:
+            return found if len(found := running(await self.tasks(*names), marker)) == number else {}
+
+        return await self.until(find, f"{number} tasks run")
 
     async def _clear(self) -> None:
         """Remove all services and configs, and wait until no task is left."""
@@ -432,11 +274,7 @@ class FleetHarness:
             configs = [config.id for config in await client.list_configs()]
             for some in zip_longest(*[iter(configs)] * 32):
                 await asyncio.gather(*(client.remove_config(each) for each in some if each is not None))
-
-        async def are_gone() -> bool:
-            return not await self.tasks()
-
-        await self.until(are_gone, "no task is left")
+        await self.until(self.has_no_tasks, "no task is left")
 
     async def states_agree(self) -> None:
         """Wait until all managers have the same version, kill them, and compare their logs."""
@@ -444,17 +282,12 @@ class FleetHarness:
 
     async def level_version(self) -> int:
         """Wait until all managers have applied the same version, and return it."""
-        versions: set[int] = set()
 
-        async def are_level() -> bool:
-            versions.clear()
-            for member in self.managers:
-                async with Client(member.socket, timeout=5) as client:
-                    versions.add((await client.status()).version)
-            return len(versions) == 1
+        async def find() -> int:
+            versions = {await member.applied_version() for member in self.managers}
+            return versions.pop() if len(versions) == 1 else 0
 
-        await self.until(are_level, "all managers know the same version")
-        return versions.pop()
+        return await self.until(find, "all managers know the same version")
 
     async def logs_agree(self, version: int) -> None:
         """Kill all managers, and compare their logs up to the last common entry.
@@ -486,7 +319,7 @@ class FleetHarness:
 
     def cut(self, name: str, *others: str) -> None:
         """Disconnect a host; with `others`, drop only the packets between it and them."""
-        assert self.hosts is not None, "nodes on the loopback cannot be cut off"
+        assert self.apart, "nodes on the loopback cannot be cut off"
         host = self.hosts[name]
         if not others:
             self.hosts.cut(host)
@@ -496,7 +329,7 @@ class FleetHarness:
 
     def heal(self) -> None:
         """Connect all hosts again."""
-        if self.hosts is None:
+        if not self.apart:
             return
         for host in self.hosts:
             self.hosts.cut(host, cut=False)

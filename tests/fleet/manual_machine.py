@@ -11,10 +11,10 @@ from typing import Self
 
 from command_line import CommandResult
 from docs.manual import ROOT, DocCommand, DocFile, read_page
-from interop.hosts import Host, Hosts, run, tool
-from interop.swarmlab_host import SWARMLAB
+from interop.hosts import SWARMLAB, Host, Hosts, run, tool
+from waiting import PATIENCE_SECONDS
 
-from fleet.fleet_harness import PATIENCE_SECONDS, FleetNode
+from fleet.inspected_node import InspectedNode
 
 MANUAL = ROOT / "docs/own-cluster/several-machines.md"
 #: The network of the manual's examples. The first host has the address 10.0.0.1.
@@ -122,14 +122,14 @@ class ManualHosts(Hosts):
         return self
 
 
-class ManualMachine(FleetNode):
+class ManualMachine(InspectedNode):
     """A host and the shell of its root. This class takes the place of systemd and of the package registries."""
 
     host: ManualHost
 
     def __init__(self, host: ManualHost) -> None:
-        super().__init__(host.name, host.home, host, ())
-        self.state_dir = host.home / "lib/swarmlab"
+        super().__init__(host, "auto")
+        self.home, self.state_dir = host.home, host.home / "lib/swarmlab"
         self.log.touch()
         #: Variables of the shell. `eval` and `export` change them.
         self._environment = host.environment()
@@ -156,12 +156,11 @@ class ManualMachine(FleetNode):
         """Write a file of the manual into the current directory."""
         (self.home / file.name).write_text(file.text)
 
-    def start(self) -> None:
-        assert not self.runs, f"{self.name} runs"
+    def _spawn(self) -> subprocess.Popen[bytes]:
         (self.home / "lib" / self._unit["StateDirectory"]).mkdir(
             int(self._unit["StateDirectoryMode"], 8), exist_ok=True
         )
-        self.process = self.host.start(*shlex.split(self._exec_start()), log=self.log.name)
+        return self.host.start(*shlex.split(self._exec_start()), log=self.log.name)
 
     def _exec_start(self) -> str:
         return self._unit["ExecStart"]
@@ -186,7 +185,7 @@ class ManualMachine(FleetNode):
     async def attempt(self, line: str, text: str = "") -> CommandResult:
         """Run a line in a shell of this machine, with `text` as its input."""
         process = await asyncio.create_subprocess_exec(
-            *self.words("sh", "-c", line),
+            *self.host.words("sh", "-c", line),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

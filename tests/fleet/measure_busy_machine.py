@@ -17,9 +17,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from live_cluster import LiveCluster, live_cluster
+from waiting import wait_until
 
 from fleet.fleet_harness import FleetHarness
-from swarmlab.api import NodeState
 
 BUSY_PER_CORE = 4
 #: It ends with its parent, even if that is killed.
@@ -61,8 +61,8 @@ def measure_local_cluster(folder: Path, seconds: int, workers: int) -> bool:
         print(f"{len(changed)} tasks lost, {down} nodes down, {sessions} sessions lost")
         start = time.monotonic()
         cluster.ok("node", "stop", "w1")
-        while "w1" not in cluster.ok("node", "ls", "--filter", "status=down", "-o", "name").split():
-            time.sleep(1)
+        listed = ("node", "ls", "--filter", "status=down", "-o", "name")
+        wait_until(lambda: "w1" in cluster.ok(*listed).split(), lambda: "w1 is not down", 1)
         took = time.monotonic() - start
         print(f"a stopped local worker is down after {took:.0f} s")
     return len(tasks) == 2 * workers and not changed and not down and took <= DOWN_SECONDS
@@ -71,13 +71,9 @@ def measure_local_cluster(folder: Path, seconds: int, workers: int) -> bool:
 async def measure_killed_process() -> bool:
     with FleetHarness(("m1",), ("w1",), apart=False) as fleet:
         await fleet.found()
-
-        async def is_down() -> bool:
-            return (await fleet.nodes())["w1"].status.state is NodeState.DOWN
-
         start = time.monotonic()
         fleet["w1"].kill()
-        await fleet.until(is_down, "w1 is down")
+        await fleet.until(lambda: fleet.is_down("w1"), "w1 is down")
         took = time.monotonic() - start
     print(f"the node of a killed process is down after {took:.0f} s")
     return took <= DOWN_SECONDS

@@ -14,7 +14,8 @@ from typing import NamedTuple
 from child_processes import children
 from msgspec.structs import replace
 
-from fleet.fleet_harness import FleetHarness, FleetNode, a_service, running
+from fleet.fleet_harness import FleetHarness, a_service
+from fleet.inspected_node import InspectedNode
 from swarmlab.api import EndpointSpec, PortConfig
 
 #: Services that exist at the same time.
@@ -35,7 +36,7 @@ class NodeFootprint(NamedTuple):
     metric_series: int
 
 
-async def footprint(node: FleetNode) -> NodeFootprint:
+async def footprint(node: InspectedNode) -> NodeFootprint:
     assert node.process is not None
     [address] = [line.split()[-1] for line in node.log.read_text().splitlines() if line.startswith("swarmlab: metrics")]
     with urllib.request.urlopen(address) as answer:  # noqa: ASYNC210  # The node's own address; nothing else waits.
@@ -55,19 +56,12 @@ async def run_batch(fleet: FleetHarness, first: int) -> None:
     """Create services, wait until they run, remove them, and wait until their tasks are gone."""
     endpoint = EndpointSpec(ports=(PortConfig(target_port=80),))
     specs = [replace(a_service(f"s{first + n}", MARKER, REPLICAS), endpoint=endpoint) for n in range(BATCH)]
-
-    async def all_run() -> bool:
-        return len(running(await fleet.tasks(), MARKER)) == BATCH * REPLICAS
-
-    async def are_gone() -> bool:
-        return not await fleet.tasks()
-
     async with fleet.client() as client:
         services = [await client.create_service(spec) for spec in specs]
-        await fleet.until(all_run, "all tasks run")
+        await fleet.until_running(MARKER, BATCH * REPLICAS)
         for service in services:
             await client.remove_service(service.id)
-    await fleet.until(are_gone, "no task is left")
+    await fleet.until(fleet.has_no_tasks, "no task is left")
 
 
 async def measure(services: int = 1000, rounds: int = 2) -> int:

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from fleet.earlier_release import unpack_release
-from fleet.fleet_harness import FleetHarness, FleetNode, programs, untouched
+from fleet.fleet_harness import FleetHarness, programs, untouched
+from fleet.inspected_node import InspectedNode
 from fleet.write_workload import WriteWorkload
-from swarmlab.edges.grpc.client import Client
 
 RELEASE = "9a52a936"
 #: With so short a log, a manager that joins gets a snapshot. Workers may be without a leader for three heartbeats.
 INIT = ("--snapshot-interval", "20", "--dispatcher-heartbeat", "20s")
 
 
-async def make_leader(fleet: FleetHarness, wanted: FleetNode, writes: WriteWorkload) -> None:
+async def make_leader(fleet: FleetHarness, wanted: InspectedNode, writes: WriteWorkload) -> None:
     """Hold an election between `wanted` and a manager that lacks entries."""
     while (leader := await fleet.leader()) is not wanted:
         [behind] = [one for one in fleet.managers if one not in (leader, wanted)]
@@ -28,24 +28,18 @@ async def make_leader(fleet: FleetHarness, wanted: FleetNode, writes: WriteWorkl
         await fleet.until(fleet.is_whole, f"all managers are back after the election of {wanted.name}")
 
 
-async def follow(fleet: FleetHarness, leader: FleetNode, follower: FleetNode, writes: WriteWorkload) -> None:
+async def follow(fleet: FleetHarness, leader: InspectedNode, follower: InspectedNode, writes: WriteWorkload) -> None:
     """Let the follower join the leader again, forward a change to it, and apply its entries."""
     await make_leader(fleet, leader, writes)
-    leader.cli("node", "demote", "--wait", "--timeout=2m", follower.name)
-
-    async def is_worker() -> bool:
-        return not (follower.state_dir / "manager").exists()
-
-    await fleet.until(is_worker, f"{follower.name} has deleted its log")
-    leader.cli("node", "promote", "--wait", "--timeout=2m", follower.name)
+    leader.cli("node", "demote", "--wait", follower.name)
+    await fleet.until(lambda: not (follower.state_dir / "manager").exists(), f"{follower.name} has deleted its log")
+    leader.cli("node", "promote", "--wait", follower.name)
     await fleet.until(fleet.is_whole, f"{follower.name} follows {leader.name}")
     follower.cli("node", "update", "--label-add", f"follows={leader.name}", follower.name)
-    async with Client(leader.socket, timeout=30) as client:
-        version = (await client.status()).version
+    version = await leader.applied_version(30)
 
     async def has_applied() -> bool:
-        async with Client(follower.socket, timeout=30) as client:
-            return (await client.status()).version > version
+        return await follower.applied_version(30) > version
 
     await fleet.until(has_applied, f"{follower.name} applies the entries of {leader.name}")
 
@@ -60,12 +54,9 @@ async def test_each_version_leads_the_other(tmp_path: Path) -> None:
             member.version = release
         await fleet.found()
         tasks, pids = await fleet.deploy("web", marker, 4), programs(marker)
-        async with WriteWorkload([manager.socket for manager in fleet.managers], "mixed") as writes:
+        async with WriteWorkload(fleet.sockets, "mixed") as writes:
             for manager in fleet.managers:
-                manager.stop()
-                manager.version = None
-                manager.start()
-                await fleet.until(fleet.is_whole, f"{manager.name} is upgraded")
+                await fleet.replace_program(manager)
                 if manager in upgraded:
                     await follow(fleet, last, manager, writes)
                     await follow(fleet, manager, last, writes)

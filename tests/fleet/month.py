@@ -20,7 +20,8 @@ import pytest
 from docker_engine import TEST_IMAGE
 
 from fleet.earlier_release import unpack_release
-from fleet.fleet_harness import FleetHarness, FleetNode, lacks_hosts, running
+from fleet.fleet_harness import FleetHarness, lacks_hosts, running
+from fleet.inspected_node import InspectedNode
 from fleet.write_workload import WriteWorkload
 from swarmlab import api
 from swarmlab.cli.node.certificate_validity import certificate_validity
@@ -49,7 +50,7 @@ class AgedCluster:
         for node in self.fleet.members.values():
             self.fleet.small_disk(node.name, DISK_MEGABYTES)
             node.version, node.log = version, node.state_dir / "daemon.log"
-            node.flags = ("--executor", "docker")
+            node.executor = "docker"
         await self.fleet.found()
         first = self.fleet.managers[0]
         first.cli("secret", "create", "password", "-", text="blue")
@@ -63,7 +64,7 @@ class AgedCluster:
     async def check(self, step: str) -> None:
         """Wait until all nodes have a session. Nodes, specs, tasks and containers must be those of the first day."""
         for node in self.fleet.members.values():
-            await self.fleet.until(lambda node=node: has_session(node), f"{step}: {node.name} has a session")
+            await self.fleet.until(node.has_session, f"{step}: {node.name} has a session")
         await self.fleet.until(self.fleet.is_whole, f"{step}: all nodes are there")
         if all(node.version is None for node in self.fleet.members.values()):
             await self.fleet.until(self._have_addresses, f"{step}: all tasks have addresses", 30)
@@ -72,14 +73,10 @@ class AgedCluster:
 
     async def replace_program(self, version: Path | None, step: str) -> None:
         """Restart the nodes with another version, one after the other, while a client writes."""
-        async with WriteWorkload([node.socket for node in self.fleet.managers], step.replace(" ", "-")) as writes:
+        async with WriteWorkload(self.fleet.sockets, step.replace(" ", "-")) as writes:
             for node in self.fleet.members.values():
                 await writes.until_acknowledged(5)
-                node.stop()
-                node.version = version
-                node.start()
-                await self.fleet.until(lambda node=node: has_session(node), f"{step}: {node.name} has a session")
-                await self.fleet.until(self.fleet.is_whole, f"{step}: {node.name} is back")
+                await self.fleet.replace_program(node, version)
         async with self.fleet.client() as client:
             assert await writes.lost(client) == []
         await self.check(step)
@@ -114,13 +111,8 @@ class AgedCluster:
             }
 
 
-async def has_session(node: FleetNode) -> bool:
-    status = await node.status()
-    return status is not None and status.state is api.DaemonState.ACTIVE and not status.error
-
-
 @contextlib.contextmanager
-def full_disk(node: FleetNode) -> Iterator[None]:
+def full_disk(node: InspectedNode) -> Iterator[None]:
     filler = node.state_dir / "filler"
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
         filler.write_bytes(bytes(DISK_MEGABYTES << 20))
@@ -203,7 +195,7 @@ async def fill_disks(cluster: AgedCluster) -> None:
             "service", "create", "--name=new", "--mode=global", "--stop-signal=KILL", TEST_IMAGE, "sleep", "999"
         )
         await asyncio.sleep(10)
-    survivor.cli("service", "update", "--wait", "--timeout=2m", "new")
+    survivor.cli("service", "update", "--wait", "new")
     survivor.cli("service", "rm", "new")
     await cluster.check("disks were full")
 

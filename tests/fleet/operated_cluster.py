@@ -10,10 +10,13 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
-from fleet.fleet_harness import PATIENCE_SECONDS, PORT, TICKS, programs, running
+from waiting import PATIENCE_SECONDS
+
+from fleet.fleet_harness import TICKS, programs, running
 from fleet.manual_machine import OWN_ADDRESS, ManualHosts, ManualMachine, blocks, moved_exec_start
 from fleet.write_workload import WriteWorkload
 from swarmlab import api
+from swarmlab.bench.host_node import PORT
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.tls.credentials import CertificateDirectory
 
@@ -306,10 +309,10 @@ class OperatedCluster:
 
     async def _find_lag(self) -> str:
         """Return a manager that does not apply new writes, or a node without its tasks; empty if there is none."""
-        before = max([await _applied_version(manager) for manager in self.managers])
+        before = max([await manager.applied_version() for manager in self.managers])
         await asyncio.sleep(1)
         for manager in self.managers:
-            if await _applied_version(manager) <= before:
+            if await manager.applied_version() <= before:
                 return f"{manager.name} applies no writes"
         async with Client(self.managers[0].socket, timeout=30) as client:
             counts = Counter(running(await client.list_tasks(), MARKER).values())
@@ -329,11 +332,6 @@ class OperatedCluster:
             fields = status and (status.state.name, status.role.name, status.node_id, status.leader_addr, status.error)
             lines.append(f"{machine.name} at {machine.host.address}: {fields or machine.tail(8)}")
         return "\n".join(lines)
-
-
-async def _applied_version(manager: OperatedMachine) -> int:
-    async with Client(manager.socket, timeout=5) as client:
-        return (await client.status()).version
 
 
 @contextlib.asynccontextmanager

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import grpc
 
-from fleet.fleet_harness import FleetHarness, FleetNode
+from fleet.fleet_harness import FleetHarness
+from fleet.inspected_node import InspectedNode
 from swarmlab.api import ClusterId, Instant, NodeId, NodeRole, SigningRoot, seconds
 from swarmlab.ca import Identity
 from swarmlab.edges.tls.ca_client import request_certificate
@@ -35,7 +36,7 @@ class PortHarness:
 
     def __init__(self, fleet: FleetHarness, root: SigningRoot) -> None:
         self.fleet = fleet
-        self.manager: FleetNode = fleet.managers[0]
+        self.manager: InspectedNode = fleet.managers[0]
         self.root = root
         self.address = self.manager.addr
         #: {caller: its credentials}; None: no certificate.
@@ -139,11 +140,7 @@ class PortHarness:
 
     async def until_descriptors(self, most: int) -> None:
         """Wait until the process has closed the descriptors of connections."""
-
-        async def few() -> bool:
-            return self.descriptors() <= most
-
-        await self.fleet.until(few, f"the manager has at most {most} descriptors open")
+        await self.fleet.until(lambda: self.descriptors() <= most, f"the manager has at most {most} descriptors open")
 
 
 async def verdict(

@@ -6,8 +6,9 @@ import pytest
 from interop.hosts import engine_programs
 
 from fleet.earlier_release import unpack_release
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import wait_until
 from swarmlab.bench.ports.hosts import read_text
 
 MISSING = missing_for_engines("nft", "redis-server", "redis-cli")
@@ -43,7 +44,7 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
         assert len({host.docker("info", "--format", "{{.ID}}") for host in hosts}) == len(NODES)
         for host in hosts:
             host.import_busybox("redis", programs=("redis-server", "redis-cli"))
-        earlier = EngineCluster(hosts, managers, FLAGS, env={"PYTHONPATH": str(unpack_release(commit, tmp_path))})
+        earlier = NodeCluster(hosts, managers, FLAGS, version=unpack_release(commit, tmp_path))
         earlier.create()
         for name in ("n1", "n3"):
             earlier.docker("node", "update", "--availability", "drain", name)
@@ -55,7 +56,7 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
         # In 0.3, each network is on one machine.
         servers = earlier.wait_tasks("s_web", 1 if commit == "e66017d7" else 3)
         earlier.exec(earlier.tasks("s_app")[0], "redis-cli", "-h", "db", "set", "row", "kept")
-        cluster = EngineCluster(hosts, managers, FLAGS)
+        cluster = NodeCluster(hosts, managers, FLAGS)
 
         def tasks():
             listed = cluster.docker("stack", "ps", "--format", "{{.ID}} {{.DesiredState}} {{.CurrentState}}", "s")
@@ -74,7 +75,7 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
         time.sleep(6)
         # With three managers, the machine of the database restarts under a leader of the earlier version.
         for name in NODES if managers == 1 else ("n2", "n3", "n1"):
-            earlier.stop(name)
+            earlier[name].stop()
             cluster.start(name)
             cluster.wait_nodes("Ready", *NODES)
         cluster.cli("swarm", "update", "--dispatcher-heartbeat", "5s")
@@ -89,8 +90,8 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
 
         before = tasks()
         time.sleep(max(0, usual_period_at - time.monotonic()))
-        name = "n2" if managers == 1 else cluster.leader()
-        cluster.stop(name)
+        name = "n2" if managers == 1 else cluster.leader().name
+        cluster[name].stop()
         time.sleep(RESTART_SECONDS)
         assert cluster.node_states()[name] == "Disconnected"
         cluster.start(name)

@@ -13,7 +13,7 @@ import pytest
 
 from fleet.fleet_harness import FleetHarness, doubled, programs, running, untouched
 from fleet.write_workload import WriteWorkload
-from swarmlab.api import Annotations, ConfigSpec, NodeState, SwarmlabError
+from swarmlab.api import Annotations, ConfigSpec, SwarmlabError
 
 #: Replicas of the service that runs during the partitions.
 REPLICAS = 6
@@ -59,10 +59,6 @@ class DuplicateTaskMonitor:
             await asyncio.sleep(0.3)
 
 
-def sockets(fleet: FleetHarness) -> list:
-    return [manager.socket for manager in fleet.managers]
-
-
 async def none_lost(fleet: FleetHarness, writers: WriteWorkload) -> None:
     async with fleet.client() as client:
         assert await writers.lost(client) == []
@@ -78,7 +74,7 @@ async def test_an_isolated_leader_is_replaced(apart: FleetHarness, whole: bool, 
     leader = await apart.leader()
     others = [manager.name for manager in apart.managers if manager is not leader]
     async with (
-        WriteWorkload(sockets(apart), f"i{marker}") as writers,
+        WriteWorkload(apart.sockets, f"i{marker}") as writers,
         DuplicateTaskMonitor(apart, marker, *others) as lookout,
     ):
         await writers.until_acknowledged(5)
@@ -113,7 +109,7 @@ async def test_an_isolated_follower_changes_nothing(apart: FleetHarness, partiti
     follower = next(manager for manager in apart.managers if manager is not leader)
     others = [manager.name for manager in apart.managers if manager is not follower]
     async with (
-        WriteWorkload(sockets(apart), f"f{marker}") as writers,
+        WriteWorkload(apart.sockets, f"f{marker}") as writers,
         DuplicateTaskMonitor(apart, marker, *others) as lookout,
     ):
         await writers.until_acknowledged(5)
@@ -139,14 +135,11 @@ async def test_an_isolated_worker_keeps_its_tasks_until_it_is_back(
     async with DuplicateTaskMonitor(apart, marker) as lookout:
         apart.cut(worker.name)
 
-        async def is_down() -> bool:
-            return (await apart.nodes())[worker.name].status.state is NodeState.DOWN
-
         async def are_replaced() -> bool:
             here = running(await apart.tasks(), marker)
             return len(here) == REPLICAS and worker.node_id not in here.values()
 
-        await apart.until(is_down, "the worker is down", PATIENCE)
+        await apart.until(lambda: apart.is_down(worker.name), "the worker is down", PATIENCE)
         await apart.until(are_replaced, "others took over", PATIENCE)
         await asyncio.sleep(partition_seconds / 4)
         assert pids <= programs(marker), "an isolated worker keeps its tasks"

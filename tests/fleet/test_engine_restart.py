@@ -2,8 +2,8 @@
 
 import pytest
 from interop.hosts import Hosts, missing, until
-from interop.steps import Steps
-from interop.swarmlab_host import SwarmlabHost
+
+from fleet.inspected_node import InspectedNode
 
 pytestmark = [
     pytest.mark.docker,
@@ -20,13 +20,13 @@ def test_a_published_port_answers_again_after_a_restart_of_the_engine() -> None:
     with Hosts("one") as hosts:
         host = hosts["one"]
         hosts.start_engines("one")
-        node = SwarmlabHost(host, Steps(), executor="docker")
-        node.start()
-        node("swarm", "init", "--advertise-addr", host.address)
+        node = InspectedNode(host, "docker")
+        node.start(wait=True)
+        node.cli("swarm", "init", "--advertise-addr", host.address)
         create = ["service", "create", "--wait", "--name", "web", "--publish", f"{PORT}:80", "--replicas", "2"]
         # The program ignores SIGTERM, and the Engine waits for its end.
         create += ["--restart-delay", "0s", "--stop-grace-period", "1s"]
-        node(*create, "--env", "SLOT={{.Task.Slot}}", "busybox", "sh", "-c", PROGRAM)
+        node.cli(*create, "--env", "SLOT={{.Task.Slot}}", "busybox", "sh", "-c", PROGRAM)
 
         def answers() -> set[str]:
             curl = ("curl", "-s", "-m", "20", f"http://localhost:{PORT}/")

@@ -24,7 +24,7 @@ async def test_killed_leaders_restart_no_task_and_lose_no_write(fleet: FleetHarn
     tasks = await fleet.deploy("web", marker, 6)
     pids = programs(marker)
     outages: list[float] = []
-    writers = WriteWorkload([manager.socket for manager in fleet.managers], f"k{marker}")
+    writers = WriteWorkload(fleet.sockets, f"k{marker}")
     async with writers:
         for kill in range(KILLS):
             leader = await fleet.leader()

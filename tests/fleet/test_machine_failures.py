@@ -13,8 +13,9 @@ import pytest
 from interop.hosts import engine_programs
 
 from swarmlab import api
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import wait_until
 
 MISSING = missing_for_engines()
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs {MISSING}"), pytest.mark.timeout(2400)]
@@ -58,7 +59,7 @@ class FailingCluster:
     def fail(self, name, failure):
         host = self.hosts[name]
         if failure == "reboot" and self.own:
-            self.own.stop(name)
+            self.own[name].stop()
         if failure == "kill":  # Its containers go on.
             os.kill(int((host.home / "dockerd.pid").read_text()), signal.SIGKILL)
         elif failure != "power":
@@ -126,7 +127,7 @@ def test_the_services_that_docker_swarm_brings_back_run_again():
         stock = FailingCluster(hosts).measure_all()
         for host in (worker, manager):
             host.docker("swarm", "leave", "--force")
-        cluster = EngineCluster(hosts)
+        cluster = NodeCluster(hosts)
         cluster.create()
         own = FailingCluster(hosts, cluster).measure_all()
     for row, (services, seconds) in own.items():

@@ -7,15 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleet.fleet_harness import FleetHarness, FleetNode, programs, running, untouched
+from fleet.fleet_harness import FleetHarness, programs, running, untouched
+from fleet.inspected_node import InspectedNode
 from fleet.write_workload import WriteWorkload
 from swarmlab.api import DaemonState, NodeRole
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.xdist_group("fleet")]
-
-
-def sockets(fleet: FleetHarness) -> list:
-    return [manager.socket for manager in fleet.managers]
 
 
 async def role_of(fleet: FleetHarness, name: str) -> NodeRole:
@@ -37,7 +34,7 @@ async def until_role(fleet: FleetHarness, name: str, role: NodeRole) -> None:
 
 
 @contextlib.contextmanager
-def full(member: FleetNode) -> Iterator[None]:
+def full(member: InspectedNode) -> Iterator[None]:
     """Fill the disk of the node's state directory completely."""
     filler = member.state_dir / "filler"
     opened = os.open(filler, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
@@ -58,11 +55,11 @@ async def test_a_leader_without_disk_space_steps_down(apart: FleetHarness) -> No
     tasks, pids = await apart.deploy("web", marker, 4), programs(marker)
     poor = await apart.leader()
     others = [manager.name for manager in apart.managers if manager is not poor]
-    async with WriteWorkload(sockets(apart), f"d{marker}") as writers:
+    async with WriteWorkload(apart.sockets, f"d{marker}") as writers:
         await writers.until_acknowledged(10)
         with full(poor):
             # Free pages in the database itself would still accept many small writes.
-            async with WriteWorkload(sockets(apart), f"large{marker}", size=200_000) as large:
+            async with WriteWorkload(apart.sockets, f"large{marker}", size=200_000) as large:
                 await apart.leader(*others)
             await writers.until_acknowledged(30)
 
@@ -93,12 +90,8 @@ async def test_the_leader_is_demoted_and_promoted_again(fleet: FleetHarness) -> 
         others[0].cli("node", "demote", leader.name)
         await until_role(fleet, leader.name, NodeRole.WORKER)
         await writers.until_acknowledged(10)
-
-        async def has_no_log() -> bool:
-            return not (leader.state_dir / "manager").exists()
-
         # The certificate comes first. The node then stops its manager, and deletes the log after that.
-        await fleet.until(has_no_log, "the demoted node has deleted its log")
+        await fleet.until(lambda: not (leader.state_dir / "manager").exists(), "the demoted node has deleted its log")
         assert "not a swarm manager" in leader.cli("node", "ls", check=False)
         others[0].cli("node", "promote", leader.name)
         await until_role(fleet, leader.name, NodeRole.MANAGER)
@@ -134,11 +127,7 @@ async def test_workers_find_another_manager_by_themselves(fleet: FleetHarness) -
     others = [manager.name for manager in fleet.managers if manager is not leader]
     await fleet.leader(*others)
     fleet[others[0]].cli("service", "scale", "web=6")
-
-    async def six_run() -> bool:
-        return len(running(await fleet.tasks(*others), marker)) == 6
-
-    await fleet.until(six_run, "six tasks run")
+    await fleet.until_running(marker, 6, *others)
     assert tasks.items() <= running(await fleet.tasks(*others), marker).items()
     assert pids <= programs(marker)
     assert await leader.status() is None

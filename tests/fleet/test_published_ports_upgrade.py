@@ -12,7 +12,8 @@ import pytest
 from waiting import wait_until
 
 from fleet.earlier_release import unpack_release
-from fleet.fleet_harness import FleetHarness, FleetNode, lacks_hosts
+from fleet.fleet_harness import FleetHarness, lacks_hosts
+from fleet.inspected_node import InspectedNode
 from swarmlab.bench.ports.hosts import read_text
 
 #: Its relays have another protocol, and hold the sockets of the published ports themselves.
@@ -71,9 +72,9 @@ print(json.dumps([sorted(answers), failures]))
 
 
 @contextmanager
-def client(member: FleetNode) -> Iterator[Callable[[], tuple[list[str], list[str]]]]:
+def client(member: InspectedNode) -> Iterator[Callable[[], tuple[list[str], list[str]]]]:
     """Run a client on the host of a node. Yields a function that ends it, and returns what it has printed."""
-    words = member.words(sys.executable, "-c", CLIENT, str(PORT))
+    words = member.host.words(sys.executable, "-c", CLIENT, str(PORT))
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield lambda: tuple(json.loads(process.communicate(timeout=60)[0]))
@@ -81,13 +82,12 @@ def client(member: FleetNode) -> Iterator[Callable[[], tuple[list[str], list[str
             process.kill()
 
 
-def relays(member: FleetNode) -> set[int]:
+def relays(member: InspectedNode) -> set[int]:
     """Return the relay processes on the host of a node."""
-    assert member.host is not None
     return {pid for pid in member.host.pids() if "swarmlab.relay.main" in read_text(Path(f"/proc/{pid}/cmdline"))}
 
 
-def has_new_relay(member: FleetNode, earlier: int) -> bool:
+def has_new_relay(member: InspectedNode, earlier: int) -> bool:
     """Return whether another relay has taken the ports of the earlier one over."""
     found = relays(member)
     return len(found) == 1 and earlier not in found
@@ -103,7 +103,7 @@ async def test_published_ports_answer_while_their_nodes_are_replaced(tmp_path: P
     with FleetHarness(("m1",), ("w1", "w2")) as fleet:
         for member in fleet.members.values():
             member.version = release
-            member.flags = ("--executor", "process")
+            member.executor = "process"
         await fleet.found()
         fleet["m1"].cli(
             "service", "create", "--wait", "--name", "web", "--mode", "global", "--restart-delay", "0.1s",
@@ -114,10 +114,7 @@ async def test_published_ports_answer_while_their_nodes_are_replaced(tmp_path: P
             [earlier] = relays(member)
             with ExitStack() as stack:
                 clients = {name: stack.enter_context(client(each)) for name, each in fleet.members.items()}
-                member.stop()
-                member.version = None
-                member.start()
-                await fleet.until(fleet.is_whole, f"{member.name} is back")
+                await fleet.replace_program(member)
                 wait_until(partial(has_new_relay, member, earlier), member.tail)
                 found = {name: finish() for name, finish in clients.items()}
             assert found == dict.fromkeys(fleet.members, (ALL, [])), f"{member.name} was replaced"

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from fleet.fleet_harness import FleetHarness, FleetNode, programs, running
+from fleet.fleet_harness import FleetHarness, programs, running
+from fleet.inspected_node import InspectedNode
 from swarmlab.api import DaemonState, Instant, SigningRoot, seconds
 from swarmlab.ca import Identity
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
@@ -25,16 +26,14 @@ async def all_run(fleet: FleetHarness, marker: str) -> None:
     await fleet.until(hold, f"{REPLICAS} tasks run")
 
 
-async def rejoin(fleet: FleetHarness, member: FleetNode, role: str, through: FleetNode) -> None:
+async def rejoin(fleet: FleetHarness, member: InspectedNode) -> None:
     """Delete a node, and let it join again under the same name."""
     if not member.runs:
         member.start()
-    await fleet.until(lambda: member.status(), f"{member.name} answers")
+    await fleet.until(member.status, f"{member.name} answers")
     member.cli("swarm", "leave", "--force")
-    through.cli("node", "rm", "--force", member.node_id)
-    flags = ("--availability", "drain") if role == "manager" else ()
-    member.cli("swarm", "join", *flags, "--token", through.cli("swarm", "join-token", "-q", role), through.addr)
-    await fleet.introduce(member)
+    fleet.managers[0].cli("node", "rm", "--force", member.node_id)
+    fleet.cluster.join(member.name, *(("--availability", "drain") if member in fleet.managers else ()))
 
 
 async def test_a_lost_quorum(fleet: FleetHarness) -> None:
@@ -57,7 +56,7 @@ async def test_a_lost_quorum(fleet: FleetHarness) -> None:
     assert {task.id: task.node_id for task in everything} == tasks
     assert programs(marker) == pids
     for member in gone:
-        await rejoin(fleet, member, "manager", left)
+        await rejoin(fleet, member)
     await fleet.until(fleet.is_whole, "the fleet is whole")
     await all_run(fleet, marker)
     assert programs(marker) == pids
@@ -98,7 +97,7 @@ async def test_expired_certificates(fleet: FleetHarness) -> None:
         status = await worker.status()
         assert status is not None
         assert "swarmlab swarm leave --force" in status.error
-        await rejoin(fleet, worker, "worker", first)
+        await rejoin(fleet, worker)
     await fleet.until(fleet.is_whole, "the fleet is whole")
     await all_run(fleet, marker)
     for manager in fleet.managers:
@@ -117,11 +116,8 @@ async def test_a_locked_manager(fleet: FleetHarness) -> None:
     first.cli("swarm", "update", "--autolock")
     key = first.cli("swarm", "unlock-key", "-q")
     assert key.startswith("SWMKEY-1-")
-
-    async def is_sealed() -> bool:
-        return CertificateDirectory(second.state_dir / "certificates").is_sealed()
-
-    await fleet.until(is_sealed, "the second manager's key is sealed")
+    files = [CertificateDirectory(manager.state_dir / "certificates") for manager in fleet.managers]
+    await fleet.until(files[1].is_sealed, "the second manager's key is sealed")
     second.kill()
     second.start()
     await fleet.until(lambda: second.is_at(DaemonState.LOCKED), "the second manager is locked")
@@ -133,13 +129,7 @@ async def test_a_locked_manager(fleet: FleetHarness) -> None:
     await fleet.until(fleet.is_whole, "the fleet is whole")
     assert programs(marker) == pids
     first.cli("swarm", "update", "--autolock=false")
-
-    async def is_open() -> bool:
-        return not any(
-            CertificateDirectory(manager.state_dir / "certificates").is_sealed() for manager in fleet.managers
-        )
-
-    await fleet.until(is_open, "no key is sealed any more")
+    await fleet.until(lambda: not any(each.is_sealed() for each in files), "no key is sealed any more")
     second.kill()
     second.start()
     await fleet.until(fleet.is_whole, "the fleet is whole without a key")

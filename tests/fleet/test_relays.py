@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from waiting import wait_until
 
-from fleet.fleet_harness import FleetHarness, FleetNode
+from fleet.fleet_harness import FleetHarness
+from fleet.inspected_node import InspectedNode
 
 pytestmark = pytest.mark.xdist_group("fleet")
 
@@ -46,16 +47,15 @@ except OSError as error:
 """
 
 
-def ask(member: FleetNode, address: str = "localhost") -> str:
+def ask(member: InspectedNode, address: str = "localhost") -> str:
     """Return the answer to a request on this host; empty if there is none."""
-    assert member.host is not None
     return member.host.run("curl", "-s", "-m", "20", f"http://{address}:{PORT}/", check=False).strip()
 
 
 @contextmanager
-def packets_of(member: FleetNode, file: Path) -> Iterator[None]:
+def packets_of(member: InspectedNode, file: Path) -> Iterator[None]:
     """Write all packets of this host to `file`."""
-    words = member.words(sys.executable, "-c", SNIFFER, str(file))
+    words = member.host.words(sys.executable, "-c", SNIFFER, str(file))
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as sniffer:
         assert sniffer.stdout is not None
         assert sniffer.stdout.readline() == "ready\n"
@@ -69,8 +69,6 @@ async def test_every_node_answers_and_nothing_is_readable_between_them(apart: Fl
     create = ["service", "create", "--name", "web", "--publish", f"{PORT}:80", "--constraint", "node.hostname==w1"]
     manager.cli(*create, *command)
     wait_until(lambda: ANSWER in ask(second), lambda: f"w2 does not answer\n{second.tail()}\n{first.tail()}", PAUSE)
-    assert first.host is not None
-    assert second.host is not None
     with packets_of(first, tmp_path / "packets"):
         assert ANSWER in ask(second)
     packets = (tmp_path / "packets").read_bytes()

@@ -11,9 +11,9 @@ import pytest
 from docker_engine import TEST_IMAGE
 
 from fleet.earlier_release import unpack_release
-from fleet.fleet_harness import FleetHarness, FleetNode, running
+from fleet.fleet_harness import FleetHarness, running
 from fleet.write_workload import WriteWorkload
-from swarmlab.api import Annotations, ContainerSpec, DaemonState, ReplicatedService, ServiceSpec, TaskSpec
+from swarmlab.api import Annotations, ContainerSpec, ReplicatedService, ServiceSpec, TaskSpec
 
 #: The first release, in the history of this project.
 FIRST_RELEASE = "c88a149"
@@ -47,12 +47,6 @@ def containers(engine: docker.APIClient) -> dict[str, Any]:
     return {name: (state["Pid"], state["StartedAt"]) for name, state in states.items()}
 
 
-async def has_session(member: FleetNode) -> bool:
-    """Return whether the node runs and has a session with a manager."""
-    status = await member.status()
-    return status is not None and status.state is DaemonState.ACTIVE and not status.error
-
-
 @pytest.mark.docker
 @pytest.mark.timeout(600)
 async def test_no_task_restarts_and_no_write_is_lost(first_release: Path, engine: docker.APIClient) -> None:
@@ -65,28 +59,19 @@ async def test_no_task_restarts_and_no_write_is_lost(first_release: Path, engine
     )
     # The tasks of a node that is away for longer than three heartbeats are replaced, and a busy machine starts slowly.
     with FleetHarness(workers=("w1",), apart=False, init=("--dispatcher-heartbeat", "30s")) as fleet:
-        fleet["w1"].flags = ("--executor", "docker")
+        fleet["w1"].executor = "docker"
         for member in fleet.members.values():
             member.version = first_release
         await fleet.found()
         async with fleet.client() as client:
             await client.create_service(service)
-
-        async def all_run() -> bool:
-            return len(running(await fleet.tasks(), "7041")) == REPLICAS
-
-        await fleet.until(all_run, "all tasks run")
-        tasks, before = running(await fleet.tasks(), "7041"), containers(engine)
+        tasks, before = await fleet.until_running("7041", REPLICAS), containers(engine)
         assert len(before) == REPLICAS
-        async with WriteWorkload([manager.socket for manager in fleet.managers], "upgrade") as writes:
+        async with WriteWorkload(fleet.sockets, "upgrade") as writes:
             for member in fleet.members.values():
                 await writes.until_acknowledged(WRITES)
                 start = time.monotonic()
-                member.stop()
-                member.version = None
-                member.start()
-                await fleet.until(lambda member=member: has_session(member), f"{member.name} has a session")
-                await fleet.until(fleet.is_whole, f"{member.name} is back")
+                await fleet.replace_program(member)
                 print(f"{member.name}: replaced in {time.monotonic() - start:.1f} s")
                 assert running(await fleet.tasks(), "7041") == tasks, member.name
             await writes.until_acknowledged(WRITES)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from fleet.fleet_harness import FleetHarness, FleetNode, programs
+from fleet.fleet_harness import FleetHarness, programs
+from fleet.inspected_node import InspectedNode
 from swarmlab.api import DaemonState, JoinToken, Locked, TaskState, parse_unlock_key
 from swarmlab.edges.tls.credentials import CertificateDirectory
 
@@ -45,7 +46,7 @@ async def reprs_of(fleet: FleetHarness) -> dict[str, bytes]:
     return {**texts, "the story": repr(seen_texts).encode()}
 
 
-def printed(member: FleetNode) -> dict[str, bytes]:
+def printed(member: InspectedNode) -> dict[str, bytes]:
     """Return the output of commands that must not print secrets."""
     found = {}
     for words in (
@@ -118,7 +119,7 @@ async def test_no_secret_is_where_it_must_not_be(tmp_path: Path) -> None:
         await fleet.until(has_rotated, "every node trusts the next root alone")
         seen_texts |= {f"later, {name}": text for name, text in (await reprs_of(fleet)).items()}
         manager.cli("service", "rm", "web")
-        await fleet.until(lambda: no_tasks(fleet), "no task is left")
+        await fleet.until(fleet.has_no_tasks, "no task is left")
         secrets = spellings("the payload", PAYLOAD)
         later = manager.cli("swarm", "join-token", "-q", "worker")
         for role, token in (*tokens.items(), ("rotated", rotated), ("wrong", wrong), ("later", later)):
@@ -136,7 +137,7 @@ async def test_no_secret_is_where_it_must_not_be(tmp_path: Path) -> None:
         assert seen_in(files_of(manager.state_dir, worker.state_dir), {**secrets, **private}) == []
 
 
-async def is_sealed_with(manager: FleetNode, key: str) -> bool:
+async def is_sealed_with(manager: InspectedNode, key: str) -> bool:
     """Return whether that unlock key decrypts the private key of the manager."""
     files = CertificateDirectory(manager.state_dir / "certificates")
     try:
@@ -145,12 +146,8 @@ async def is_sealed_with(manager: FleetNode, key: str) -> bool:
         return False
 
 
-def key_line(member: FleetNode, unlock_key: bytes = b"") -> dict[str, bytes]:
+def key_line(member: InspectedNode, unlock_key: bytes = b"") -> dict[str, bytes]:
     """Return the longest line of the node's private key. It is in no certificate."""
     kept = CertificateDirectory(member.state_dir / "certificates").load(unlock_key)
     assert kept is not None
     return {f"the key of {member.name}": max(kept.key.splitlines(), key=len)}
-
-
-async def no_tasks(fleet: FleetHarness) -> bool:
-    return not await fleet.tasks()

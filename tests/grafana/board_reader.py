@@ -11,6 +11,7 @@ import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from http.client import HTTPException
 from pathlib import Path
 from string import Template
@@ -20,7 +21,9 @@ import pytest
 import yaml
 from board_files import BOARDS, GRAFANA, panels
 from free_ports import free_port
-from waiting import PATIENCE_SECONDS, wait_until
+from waiting import PATIENCE_SECONDS
+
+from swarmlab.bench import polling
 
 needs_prometheus = pytest.mark.skipif(
     shutil.which("prometheus") is None or shutil.which("promtool") is None,
@@ -49,17 +52,8 @@ class Prometheus(NamedTuple):
 
     def wait_for(self, expr: str, **fields: Any) -> None:
         """Wait until the server answers, and the expression has a value."""
-
-        problems = [f"no value: {expr}"]
-
-        def has_value() -> bool:
-            try:
-                return bool(self.ask("query", query=expr, **fields)["result"])
-            except (OSError, HTTPException) as error:
-                problems[1:] = [f"last error: {error}"]
-                return False
-
-        wait_until(has_value, lambda: problems, 0.1)
+        ask = partial(self.ask, "query", query=expr, **fields)
+        polling.wait_until(lambda: ask()["result"], f"{expr} has a value", pause=0.1, ignored=(OSError, HTTPException))
 
 
 @contextmanager
@@ -104,14 +98,8 @@ def copy_of_the_clone(folder: Path) -> Path:
 
 def eventually(check: Callable[[], None]) -> None:
     """Repeat a check until it passes: Prometheus follows a cluster after its next scrape."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            return check()
-        except (AssertionError, KeyError, ValueError):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(0.3)
+    ignored = (AssertionError, KeyError, ValueError)
+    polling.wait_until(lambda: check() or True, str(check), pause=0.3, ignored=ignored, raises=AssertionError)
 
 
 class ShownSeries(NamedTuple):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from command_line import SWARMLAB
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import (
     MILLISECOND,
@@ -45,14 +45,14 @@ async def _start(state_dir: Path, socket: Path, executor: str, log: Path) -> asy
             stdout=output,
             stderr=output,
         )
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while True:
-            assert process.returncode is None, _end_of(log)
-            with contextlib.suppress(SwarmlabError, OSError):
-                async with Client(socket) as client:
-                    await client.status()
-                    return process
-            await asyncio.sleep(0.05)
+
+    async def answers() -> object:
+        assert process.returncode is None, _end_of(log)
+        async with Client(socket) as client:
+            return await client.status()
+
+    await until(answers, pause=0.05, ignored=(SwarmlabError, OSError))
+    return process
 
 
 def _spec(name: str, command: tuple[str, ...]) -> ServiceSpec:

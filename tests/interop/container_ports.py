@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from fleet.inspected_node import InspectedNode
 from interop.engines_join import CREATE, IMAGE
 from interop.hosts import Hosts, tool, until
 from interop.steps import Steps
-from interop.swarmlab_host import SwarmlabHost
 
+from swarmlab.bench.node_cluster import NodeCluster
 from swarmlab.bench.ports.hosts import NETWORK
 from swarmlab.bench.ports.hosts_streams import (
     FILE_SERVER,
@@ -58,7 +59,7 @@ class Stage(NamedTuple):
     """A manager without tasks, a worker with an Engine, and a host for clients."""
 
     hosts: Hosts
-    manager: SwarmlabHost
+    manager: InspectedNode
     steps: Steps
 
 
@@ -68,12 +69,10 @@ def stage(steps: Steps) -> Iterator[Stage]:
     steps.title("published ports of containers, between machines")
     with Hosts("entry", "worker", "clients") as hosts:
         hosts.start_engines("worker")
-        manager, worker = SwarmlabHost(hosts["entry"], steps), SwarmlabHost(hosts["worker"], steps, "docker")
-        manager.start()
-        worker.start()
-        manager("swarm", "init", "--availability", "drain")
-        worker("swarm", "join", "--token", manager("swarm", "join-token", "-q", "worker"), manager.address)
-        yield Stage(hosts, manager, steps)
+        cluster = NodeCluster(hosts, nodes=("entry", "worker"), executor="process", kind=InspectedNode)
+        cluster["worker"].executor = "docker"
+        cluster.create(drain=True)
+        yield Stage(hosts, cluster["entry"], steps)
 
 
 def mounts(*more: str) -> list[str]:
@@ -90,13 +89,13 @@ def dig_asks_each_address(stage: Stage) -> None:
     entry.run(tool("ip"), "addr", "add", f"{NETWORK}.101/24", "dev", "eth0")
     for address in ("fd00:77::1", "fd00:77::101"):
         entry.run(tool("ip"), "addr", "add", f"{address}/64", "dev", "eth0", "nodad")
-    stage.manager(
+    stage.manager.cli(
         *CREATE, "--name", "dns", "--publish", "53:53/udp", *mounts(), IMAGE, sys.executable, "-c", DNS_SERVER
     )
     for address in (entry.address, f"{NETWORK}.101", "fd00:77::1", "fd00:77::101", stage.hosts["worker"].address):
         answer = clients.run(tool("dig"), "+short", "+tries=1", "+timeout=20", "+noedns", f"@{address}", "shop.test")
         stage.steps.checked(answer.strip() == "192.0.2.7", f"{address} answers {answer.strip()}")
-    stage.manager.remove_service("dns")
+    stage.manager.cli("service", "rm", "dns")
 
 
 def transfers_arrive_whole(stage: Stage) -> None:
@@ -107,7 +106,7 @@ def transfers_arrive_whole(stage: Stage) -> None:
     checksum = write_files(folder)
     for name, port, program in (("files", 8085, (*FILE_SERVER, str(folder))), ("streams", 8086, STREAM_SERVER)):
         ports = ("--publish", f"{port}:80", "--publish", f"mode=host,published={port + 10},target=80")
-        stage.manager(*CREATE, "--name", name, "--env", "PORT=80", *ports, *mounts(str(folder)), IMAGE, *program)
+        stage.manager.cli(*CREATE, "--name", name, "--env", "PORT=80", *ports, *mounts(str(folder)), IMAGE, *program)
     ways = {
         "published": ServerAddresses(f"{entry.address}:8085", f"{entry.address}:8086"),
         "haproxy": ServerAddresses("127.0.0.1:8085", "127.0.0.1:8086"),
@@ -122,7 +121,7 @@ def transfers_arrive_whole(stage: Stage) -> None:
         wholes = [result[kind]["whole"] for kind in ("downloads", "slow_download")]
         lasting = [result[kind] for kind in ("websocket", "events", "long_poll")]
         stage.steps.checked(wholes == [100, 1] and all(lasting), f"{way}: {json.dumps(result)}")
-    stage.manager("service", "rm", "files", "streams")
+    stage.manager.cli("service", "rm", "files", "streams")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (dig_asks_each_address, transfers_arrive_whole)

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from fleet.inspected_node import InspectedNode
 from interop.hosts import Host, Hosts, until
 from interop.steps import Steps
-from interop.swarmlab_host import SwarmlabHost
 
 IMAGE = "busybox:latest"
 CREATE = ("service", "create", "--wait", "--stop-grace-period", "1s")
@@ -32,8 +32,8 @@ class Stage(NamedTuple):
     """A swarmlab manager, two Docker Engines and a swarmlab worker, in one swarm."""
 
     hosts: Hosts
-    manager: SwarmlabHost
-    worker: SwarmlabHost
+    manager: InspectedNode
+    worker: InspectedNode
     engines: tuple[Host, Host]
     steps: Steps
 
@@ -47,24 +47,24 @@ def stage(steps: Steps) -> Iterator[Stage]:
             "machines with addresses of their own: " + ", ".join(f"{each.name} {each.address}" for each in hosts)
         )
         manager, worker = (
-            SwarmlabHost(hosts["manager"], steps, flags=("--tick", "200")),
-            SwarmlabHost(hosts["worker"], steps, executor="docker"),
+            InspectedNode(hosts["manager"], "process", ("--tick", "200"), steps),
+            InspectedNode(hosts["worker"], "docker", steps=steps),
         )
         engines = hosts["engine1"], hosts["engine2"]
         hosts.start_engines("engine1", "engine2", "worker")
         version = engines[0].docker("version", "--format", "{{.Server.Version}}")
         steps.checked(True, f"stock Docker Engines {version} on {', '.join(engine.name for engine in engines)}")
         steps.step("swarmlab swarm init")
-        manager.start()
+        manager.start(wait=True)
         manager.show("swarm", "init", "--availability", "drain")
-        token = manager("swarm", "join-token", "-q", "worker")
+        token = manager.cli("swarm", "join-token", "-q", "worker")
         for engine in engines:
             steps.step(f"docker swarm join on {engine.name}, a stock engine")
-            docker(steps, engine, "swarm", "join", "--token", token, manager.address)
+            docker(steps, engine, "swarm", "join", "--token", token, manager.addr)
             check_active(steps, engine)
         steps.step("swarmlab swarm join on worker, with swarmlab's own docker executor")
-        worker.start()
-        worker.show("swarm", "join", "--token", token, manager.address)
+        worker.start(wait=True)
+        worker.show("swarm", "join", "--token", token, manager.addr)
         yield Stage(hosts, manager, worker, engines, steps)
 
 
@@ -92,23 +92,23 @@ def invalid_joins_are_refused(stage: Stage) -> None:
     stage.steps.step("what is refused: a wrong token, a wrong root, a stock engine as a manager")
     manager, stranger, steps = stage.manager, stage.hosts["stranger"], stage.steps
     stranger.start_engine()
-    token = manager("swarm", "join-token", "-q", "worker")
+    token = manager.cli("swarm", "join-token", "-q", "worker")
     head, version, digest, secret = token.split("-")
     before = set(manager.nodes())
     wrong = {
         "-".join((head, version, digest, "0" * len(secret))): "InvalidArgument",
         "-".join((head, version, f"{digest[:-1]}{'10'[digest[-1] == '1']}", secret)): "fingerprint",
-        manager("swarm", "join-token", "-q", "manager"): "speaks its own Raft",
+        manager.cli("swarm", "join-token", "-q", "manager"): "speaks its own Raft",
     }
     for one, reason in wrong.items():
-        said = docker(steps, stranger, "swarm", "join", "--token", one, manager.address, check=False)
+        said = docker(steps, stranger, "swarm", "join", "--token", one, manager.addr, check=False)
         steps.checked(reason in said, f"refused: {reason}")
         until(lambda: stranger.docker("info", "--format", "{{.Swarm.LocalNodeState}}") == "inactive", what="inactive")
     stranger.stop_engine()
     manager.show("node", "ls")
     # The rejected manager already has its certificate, as with Docker's managers.
     [left] = [node["id"] for name, node in manager.nodes().items() if name not in before]
-    until(lambda: bool(manager("node", "rm", left)), what="the node of the refused one is not in the way")
+    until(lambda: bool(manager.cli("node", "rm", left)), what="the node of the refused one is not in the way")
     steps.checked(set(manager.nodes()) == before, "its node is removed: nothing is left of it")
     said = manager.show("node", "promote", stage.engines[0].name, check=False)
     steps.checked("it can only be a worker" in said, "nor is one promoted that is a worker already")
@@ -127,12 +127,12 @@ def replicas_spread_over_both_kinds(stage: Stage) -> None:
         steps.checked(names.startswith("web."), f"a container of web runs on {host.name}")
     steps.step("swarmlab service update, and scale")
     changes = ("--env-add", "A=1", "--update-parallelism", "3", "--update-monitor", "1s")
-    manager("service", "update", *changes, "--wait", "web")
+    manager.cli("service", "update", *changes, "--wait", "web")
     after = manager.running("web")
     steps.checked(len(after) == 3 and not set(after) & set(found), "three new tasks in place of the old ones")
     manager.show("service", "scale", "--wait", "web=6")
     steps.checked(len(manager.running("web")) == 6, "six tasks run")
-    manager.remove_service("web")
+    manager.cli("service", "rm", "web")
     until(lambda: not any(host.docker("ps", "-q") for host in stage.engines), what="no container is left")
     steps.checked(True, "removed: no container is left")
 
@@ -156,8 +156,10 @@ def secrets_configs_and_logs(stage: Stage) -> None:
     lines = [line.partition("|")[2].strip() for line in log.read_text().splitlines()]
     steps.shown("manager: swarmlab service logs -f reader", "\n".join(log.read_text().splitlines()[:4]))
     steps.checked(lines[:3] == ["hush", "hello", "tick"], "secret and config are files of the task")
-    manager("service", "rm", "reader")
-    until(lambda: manager("secret", "rm", "a-secret") and manager("config", "rm", "a-config"), what="not in use")
+    manager.cli("service", "rm", "reader")
+    until(
+        lambda: manager.cli("secret", "rm", "a-secret") and manager.cli("config", "rm", "a-config"), what="not in use"
+    )
 
 
 def failures_come_back(stage: Stage) -> None:
@@ -165,15 +167,15 @@ def failures_come_back(stage: Stage) -> None:
     manager, steps = stage.manager, stage.steps
     steps.step("a task that ends, one that fails, one whose image is not there")
     there = ("service", "create", "--restart-condition", "none", *manager.on(stage.engines[0]))
-    manager(*there, "--name", "ends", IMAGE, "true")
-    manager(*there, "--name", "fails", IMAGE, "sh", "-c", "exit 3")
-    manager(*there, "--name", "absent", "nosuchimage:1", "true")
+    manager.cli(*there, "--name", "ends", IMAGE, "true")
+    manager.cli(*there, "--name", "fails", IMAGE, "sh", "-c", "exit 3")
+    manager.cli(*there, "--name", "absent", "nosuchimage:1", "true")
     for service, state in (("ends", "complete"), ("fails", "failed"), ("absent", "rejected")):
         until(lambda service=service, state=state: manager.states(service) == {state}, what=f"{service} is {state}")
     shown = manager.show("service", "ps", "ends", "fails", "absent")
     steps.checked("task: non-zero exit (3)" in shown, "the exit code of the failed one")
     steps.checked("No such image: nosuchimage:1" in shown, "why the other was rejected")
-    manager("service", "rm", "ends", "fails", "absent")
+    manager.cli("service", "rm", "ends", "fails", "absent")
 
 
 def host_ports(stage: Stage) -> None:
@@ -191,7 +193,7 @@ def host_ports(stage: Stage) -> None:
         url = f"http://{engine.address}:{port}/"
         got = steps.shown(f"engine2: wget -qO- {url}", stage.engines[1].run("busybox", "wget", "-qO-", url))
         steps.checked(got.strip() == "served", f"port {port} answers another host")
-    manager.remove_service("site")
+    manager.cli("service", "rm", "site")
 
 
 def published_ports(stage: Stage) -> None:
@@ -208,7 +210,7 @@ def published_ports(stage: Stage) -> None:
         url = f"http://{host.address}:8088/"
         until(lambda url=url: "served" in stage.hosts["stranger"].run("busybox", "wget", "-qO-", url), what=url)
         steps.checked(True, f"{host.name} answers at the published port")
-    manager.remove_service("open")
+    manager.cli("service", "rm", "open")
 
 
 def overlay_between_engines(stage: Stage) -> None:
@@ -234,8 +236,8 @@ def overlay_between_engines(stage: Stage) -> None:
     until(lambda: "1 packets received" in one.docker("exec", near, "ping", "-c1", "-W2", "plain"), what="its name")
     steps.checked(True, f"a task on {one.name} reaches the plain container on {other.name} by its name")
     other.docker("rm", "-f", "plain")
-    manager("service", "rm", "near", "far")
-    until(lambda: manager("network", "rm", "span"), what="the network is free again")
+    manager.cli("service", "rm", "near", "far")
+    until(lambda: manager.cli("network", "rm", "span"), what="the network is free again")
     until(lambda: "span" not in one.docker("network", "ls", "--format", "{{.Name}}"), what="gone from the engine")
     steps.checked(True, "network rm, and the engines drop it")
 
@@ -254,7 +256,7 @@ def dockercoins_over_engines(stage: Stage) -> None:
     manager.show("stack", "ps", "coins")
     steps.checked(len(set(manager.running("coins_worker").values())) == 2, "its workers are on both engines")
     [page] = manager.running("coins_webui").values()
-    [at] = [engine for engine in stage.engines if manager.node_id(engine) == page]
+    [at] = [engine for engine in stage.engines if manager.id_of(engine) == page]
     container = at.docker("ps", "-q", "--filter", "label=com.docker.swarm.service.name=coins_webui")
 
     def speed() -> float:
@@ -275,19 +277,19 @@ def root_rotation(stage: Stage) -> None:
     """Every node renews its certificate under a new root, and no task restarts."""
     manager, steps = stage.manager, stage.steps
     steps.step("every certificate renewed: full rotation of the root while engines run tasks")
-    manager(*CREATE, "--name", "steady", "--replicas", "3", IMAGE, "sleep", "1000")
-    before, old = manager.running("steady"), manager("swarm", "ca")
+    manager.cli(*CREATE, "--name", "steady", "--replicas", "3", IMAGE, "sleep", "1000")
+    before, old = manager.running("steady"), manager.cli("swarm", "ca")
     certificates = [certificate(engine) for engine in stage.engines]
-    token = manager("swarm", "join-token", "-q", "worker")
-    new = manager("swarm", "ca", "--rotate").rpartition("-----BEGIN")[2]
+    token = manager.cli("swarm", "join-token", "-q", "worker")
+    new = manager.cli("swarm", "ca", "--rotate").rpartition("-----BEGIN")[2]
     steps.checked(new not in old, "the swarm has another root")
     for engine, certificate_before in zip(stage.engines, certificates, strict=True):
         until(lambda engine=engine: new in (swarm_files(engine) / "swarm-root-ca.crt").read_text(), what="trusted")
         steps.checked(certificate(engine) != certificate_before, f"{engine.name} trusts it and has another certificate")
-    steps.checked(manager("swarm", "join-token", "-q", "worker") != token, "new join tokens")
+    steps.checked(manager.cli("swarm", "join-token", "-q", "worker") != token, "new join tokens")
     both_kinds_of_workers_are_ready(stage)
     steps.checked(manager.running("steady") == before, "no task was restarted")
-    manager.remove_service("steady")
+    manager.cli("service", "rm", "steady")
 
 
 def swarm_files(engine: Host) -> Path:
@@ -304,29 +306,29 @@ def manager_restart(stage: Stage) -> None:
     """The manager's process restarts. The Engines reconnect, and no task restarts."""
     manager, steps = stage.manager, stage.steps
     steps.step("the manager is killed and started again")
-    manager(*CREATE, "--name", "calm", "--replicas", "3", IMAGE, "sleep", "1000")
+    manager.cli(*CREATE, "--name", "calm", "--replicas", "3", IMAGE, "sleep", "1000")
     before = manager.running("calm")
-    manager.stop(9)
-    manager.start()
+    manager.kill()
+    manager.start(wait=True)
     until(lambda: set(manager.node_states().values()) == {"ready"}, what="all nodes are back")
     manager.show("node", "ls")
     steps.checked(manager.running("calm") == before, "no task was restarted")
-    manager("service", "scale", "--wait", "calm=4")
+    manager.cli("service", "scale", "--wait", "calm=4")
     steps.checked(len(manager.running("calm")) == 4, "and new ones run")
-    manager.remove_service("calm")
+    manager.cli("service", "rm", "calm")
 
 
 def drain_and_restart(stage: Stage) -> None:
     """A drained Engine stops its tasks. One that restarts gets new ones."""
     manager, steps, (one, other) = stage.manager, stage.steps, stage.engines
     steps.step("drain one engine, restart the other")
-    manager(*CREATE, "--name", "moving", "--replicas", "3", "--restart-delay", "0s", IMAGE, "sleep", "1000")
-    one_id, other_id = manager.node_id(one), manager.node_id(other)
+    manager.cli(*CREATE, "--name", "moving", "--replicas", "3", "--restart-delay", "0s", IMAGE, "sleep", "1000")
+    one_id, other_id = manager.id_of(one), manager.id_of(other)
     manager.show("node", "update", "--availability", "drain", one_id)
     until(lambda: len(found := manager.running("moving")) == 3 and one_id not in found.values(), what="drained")
     until(lambda: not one.docker("ps", "-q"), what="no container on the drained engine")
     steps.checked(True, f"{one.name} has no task any more, three tasks run elsewhere")
-    manager("node", "update", "--availability", "active", one_id)
+    manager.cli("node", "update", "--availability", "active", one_id)
     before = {task for task, node in manager.running("moving").items() if node == other_id}
     other.stop_engine()
     other.start_engine()
@@ -338,31 +340,31 @@ def drain_and_restart(stage: Stage) -> None:
     steps.checked(
         manager.node_states()[other.name] == "ready", f"{other.name} is back by itself, its tasks are new ones"
     )
-    manager.remove_service("moving")
+    manager.cli("service", "rm", "moving")
 
 
 def leave_and_remove(stage: Stage) -> None:
     """An Engine leaves, its tasks are replaced, its node is removed. A removed node that still runs is rejected."""
     manager, steps, (one, other) = stage.manager, stage.steps, stage.engines
     steps.step("docker swarm leave, swarmlab node rm")
-    manager("swarm", "update", "--dispatcher-heartbeat", "1s")
-    manager(*CREATE, "--name", "last", "--replicas", "3", "--restart-delay", "0s", IMAGE, "sleep", "1000")
-    one_id = manager.node_id(one)
+    manager.cli("swarm", "update", "--dispatcher-heartbeat", "1s")
+    manager.cli(*CREATE, "--name", "last", "--replicas", "3", "--restart-delay", "0s", IMAGE, "sleep", "1000")
+    one_id = manager.id_of(one)
     docker(steps, one, "swarm", "leave")
     until(lambda: manager.node_states()[one.name] == "down", what="the node that left is down")
     until(lambda: len(found := manager.running("last")) == 3 and one_id not in found.values(), what="its task moved")
     manager.show("node", "rm", one_id)
     steps.step("swarmlab node rm --force of an engine that is still there")
-    manager.show("node", "rm", "--force", manager.node_id(other))
+    manager.show("node", "rm", "--force", manager.id_of(other))
     until(lambda: manager.node_states() == {"manager": "ready", "worker": "ready"}, what="two nodes are left")
     until(lambda: len(set(manager.running("last").values())) == 1, what="all tasks on the worker that is left")
     manager.show("node", "ls")
     docker(steps, other, "swarm", "leave")
     steps.step("the engine that left joins again")
-    docker(steps, one, "swarm", "join", "--token", manager("swarm", "join-token", "-q", "worker"), manager.address)
+    docker(steps, one, "swarm", "join", "--token", manager.cli("swarm", "join-token", "-q", "worker"), manager.addr)
     check_active(steps, one)
     until(lambda: manager.node_states()[one.name] == "ready", what="ready again")
-    steps.checked(manager.node_id(one) != one_id, "as a new node")
+    steps.checked(manager.id_of(one) != one_id, "as a new node")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (

@@ -4,35 +4,27 @@ import atexit
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 
 from swarmlab.bench.engine_hosts import EngineHost, EngineHosts, missing_for_engines
+from swarmlab.bench.polling import wait_until
 from swarmlab.bench.ports import hosts
 
 Host, Hosts, missing = EngineHost, EngineHosts, missing_for_engines
 end, tool, run, missing_tools = hosts.end_process, hosts.find_tool, hosts.run_tool, hosts.missing_tools
+SWARMLAB = str(Path(sys.executable).with_name("swarmlab"))
 #: Timeout for steps that take up to ten seconds, on a busy machine.
 PATIENCE_SECONDS = 100.0
 
 
 def until(holds: Callable[[], object], seconds: float = PATIENCE_SECONDS, what: str = "") -> None:
     """Wait until `holds()` is true. If it never is, the message has its last error."""
-    end_of_patience = time.monotonic() + seconds
-    trouble: Exception | None = None
-    while time.monotonic() < end_of_patience:
-        try:
-            if holds():
-                return
-            trouble = None
-        except (RuntimeError, ValueError, KeyError, IndexError) as error:
-            trouble = error
-        # `holds` often runs a command, which takes longer than this pause.
-        time.sleep(0.25)
-    raise TimeoutError(f"{what or holds} did not come true within {seconds:g} s{f': {trouble}' if trouble else ''}")
+    ignored = (RuntimeError, ValueError, KeyError, IndexError)
+    wait_until(holds, what or str(holds), seconds, pause=0.25, ignored=ignored, raises=TimeoutError)
 
 
 @cache

@@ -15,11 +15,10 @@ from datetime import datetime
 from pathlib import Path
 
 from fleet.earlier_release import unpack_release
-from interop.hosts import end, until
+from interop.hosts import SWARMLAB, end, until
 from interop.stock_relay import DockerRelay
 from interop.stock_stage import SLOW, Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
-from interop.swarmlab_host import SWARMLAB
 
 from swarmlab.attached_swarm.spec_edits import find_label
 

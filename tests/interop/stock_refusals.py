@@ -3,10 +3,9 @@
 import json
 from collections.abc import Callable
 
-from interop.hosts import until
+from interop.hosts import SWARMLAB, until
 from interop.stock_stage import Stage
 from interop.stock_swarm import IMAGE, QUICK
-from interop.swarmlab_host import SWARMLAB
 
 
 def nothing_may_move(stage: Stage) -> None:

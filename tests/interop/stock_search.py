@@ -27,7 +27,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 
 from docker import APIClient
-from interop.hosts import PATIENCE_SECONDS, end, until
+from interop.hosts import PATIENCE_SECONDS, SWARMLAB, end, until
 from interop.steps import Steps
 from interop.stock_invariants import Excuse, StockInvariants, SwarmHistory, SwarmReading, version_of
 from interop.stock_relay import DockerRelay
@@ -42,7 +42,6 @@ from interop.stock_scenarios import (
 )
 from interop.stock_stage import Stage
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
-from interop.swarmlab_host import SWARMLAB
 
 #: A scenario ends after so many of swarmlab's readings without a write: if all is well, and if not.
 QUIET_READINGS, LAST_READINGS = 6, 45

@@ -8,10 +8,9 @@ from functools import partial
 from typing import NamedTuple
 
 from attached_swarm.swarmkit_model import Json
-from interop.hosts import PATIENCE_SECONDS, Host, Hosts, end, tool, until
+from interop.hosts import PATIENCE_SECONDS, SWARMLAB, Host, Hosts, end, tool, until
 from interop.steps import Steps
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
-from interop.swarmlab_host import SWARMLAB
 
 from swarmlab.attached_swarm.spec_edits import find_label, has_remains
 

@@ -5,9 +5,11 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from fleet.inspected_node import InspectedNode
 from interop.hosts import Host, Hosts, until
 from interop.steps import Steps
-from interop.swarmlab_host import PORT, SwarmlabHost
+
+from swarmlab.bench.host_node import PORT
 
 IMAGE = "busybox:latest"
 CREATE = ("service", "create", "--detach", "--no-resolve-image", "--stop-grace-period", "1s")
@@ -22,7 +24,7 @@ class Stage(NamedTuple):
 
     hosts: Hosts
     stock: Host
-    worker: SwarmlabHost
+    worker: InspectedNode
     steps: Steps
 
     def docker(self, *words: str, check: bool = True) -> str:
@@ -70,7 +72,7 @@ def stage(steps: Steps) -> Iterator[Stage]:
     """Create the two nodes, and join them."""
     steps.title("swarmlab's worker joins a stock Docker manager")
     with Hosts("docker", "worker") as hosts:
-        stock, worker = hosts["docker"], SwarmlabHost(hosts["worker"], steps, executor="docker")
+        stock, worker = hosts["docker"], InspectedNode(hosts["worker"], "docker", steps=steps)
         hosts.start_engines("docker", "worker")
         steps.step("docker swarm init on a stock engine")
         stage = Stage(hosts, stock, worker, steps)
@@ -78,7 +80,7 @@ def stage(steps: Steps) -> Iterator[Stage]:
         stage.docker("swarm", "update", "--dispatcher-heartbeat", PATIENT)
         token = stock.docker("swarm", "join-token", "-q", "worker")
         steps.step("swarmlab swarm join with its token")
-        worker.start()
+        worker.start(wait=True)
         worker.show("swarm", "join", "--token", token, f"{stock.address}:{PORT}")
         yield stage
 
@@ -188,8 +190,8 @@ def node_process_restarts(stage: Stage) -> None:
     stage.docker(*CREATE, "--name", "calm", "--replicas", "2", *THERE, IMAGE, "sleep", "1000")
     stage.wait("calm", "Running", "Running")
     before = stage.containers("calm")
-    stage.worker.stop(9)
-    stage.worker.start()
+    stage.worker.kill()
+    stage.worker.start(wait=True)
     stage.docker("service", "scale", "--detach", "calm=3")
     stage.wait("calm", "Running", "Running", "Running")
     after = stage.containers("calm")
@@ -210,7 +212,7 @@ def root_rotation(stage: Stage) -> None:
     steps.step("docker swarm ca --rotate while swarmlab's worker runs a task")
     stage.docker(*CREATE, "--name", "steady", *THERE, IMAGE, "sleep", "1000")
     stage.wait("steady", "Running")
-    before, files = stage.containers("steady"), stage.worker.state / "certificates"
+    before, files = stage.containers("steady"), stage.worker.state_dir / "certificates"
     old = (files / "swarm-node.crt").read_text()
     root = stage.stock.docker("swarm", "ca", "--rotate", "--quiet", seconds=100)
     until(lambda: root in (files / "swarm-root-ca.crt").read_text(), what="the worker trusts the new root")
@@ -228,7 +230,7 @@ def promotion_is_refused(stage: Stage) -> None:
     stage.wait("kept", "Running")
     before = stage.containers("kept")
     stage.docker("node", "promote", "worker")
-    until(lambda: "Raft" in stage.worker("swarm", "status"), what="the reason")
+    until(lambda: "Raft" in stage.worker.cli("swarm", "status"), what="the reason")
     stage.worker.show("swarm", "status")
     stage.docker("node", "ls")
     steps.checked(stage.node()["Status"]["State"] == "ready", "it is Ready and runs its task")

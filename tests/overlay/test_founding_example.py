@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import STEP_SECONDS, EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import STEP_SECONDS, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines"), pytest.mark.timeout(600)]
 
@@ -21,7 +22,7 @@ REPLICAS = {"redis": 1, "rng": 1, "hasher": 1, "webui": 1, "worker": 2}
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[EngineCluster]:
+def cluster() -> Iterator[NodeCluster]:
     if missing := missing_for_engines("nft", "redis-server"):
         pytest.skip(f"no overlay between hosts of their own without {missing}")
     # The addresses of the manual, which are also the first ones of the pool for networks.
@@ -29,13 +30,13 @@ def cluster() -> Iterator[EngineCluster]:
         hosts.start_engines(*NODES)
         for host in hosts:
             host.run("sh", str(COINS / "build.sh"), env={"PYTHON": sys.executable})
-        made = EngineCluster(hosts)
+        made = NodeCluster(hosts)
         made.create("--dispatcher-heartbeat", "3s")
         yield made
 
 
 @contextmanager
-def deployed(cluster: EngineCluster, strategy: str) -> Iterator[None]:
+def deployed(cluster: NodeCluster, strategy: str) -> Iterator[None]:
     """Run the stack under a strategy until the end of the context."""
     cluster.cli("strategy", "set", strategy)
     cluster.wait_nodes("Ready", *NODES)
@@ -47,13 +48,13 @@ def deployed(cluster: EngineCluster, strategy: str) -> Iterator[None]:
         cluster.cli("stack", "rm", *WAIT, "coins")
 
 
-def read_numbers(cluster: EngineCluster, node: str) -> dict[str, float]:
+def read_numbers(cluster: NodeCluster, node: str) -> dict[str, float]:
     """Return the numbers of the web page, from the published port of a node."""
     page = f"http://{cluster.hosts[node].address}:8000/json"
     return json.loads(cluster.hosts.add_router().run("timeout", "10", "busybox", "wget", "-q", "-O", "-", page))
 
 
-def wait_counting(cluster: EngineCluster, *nodes: str) -> None:
+def wait_counting(cluster: NodeCluster, *nodes: str) -> None:
     """Wait until each worker has mined again, and the page at each of these nodes shows more hashes."""
     for task in cluster.tasks("coins_worker"):
         host = cluster.hosts[task.host]
@@ -67,7 +68,7 @@ def wait_counting(cluster: EngineCluster, *nodes: str) -> None:
     wait_until(lambda: read_numbers(cluster, nodes[0])["coins"], "a coin")
 
 
-def hosts_of(cluster: EngineCluster, replicas: dict[str, int]) -> set[str]:
+def hosts_of(cluster: NodeCluster, replicas: dict[str, int]) -> set[str]:
     """Wait until the services have these numbers of tasks, and return their hosts."""
     return {task.host for name, number in replicas.items() for task in cluster.wait_tasks(f"coins_{name}", number)}
 

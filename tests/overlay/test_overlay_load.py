@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import STEP_SECONDS, EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
 from swarmlab.bench.overlay_load import (
     CLIENT_FLAGS,
     IDLE,
@@ -22,6 +22,7 @@ from swarmlab.bench.overlay_load import (
     start_in_task,
     to_monotonic,
 )
+from swarmlab.bench.polling import STEP_SECONDS, wait_until
 from swarmlab.bench.ports.outages import SentRequest
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines"), pytest.mark.timeout(600)]
@@ -47,7 +48,7 @@ while True:
 
 
 @pytest.fixture(scope="module")
-def started() -> Iterator[EngineCluster]:
+def started() -> Iterator[NodeCluster]:
     if missing := missing_for_engines("nft", "haproxy"):
         pytest.skip(f"no overlay between hosts of their own without {missing}")
     with EngineHosts(*NODES, programs=engine_programs()) as hosts:
@@ -55,7 +56,7 @@ def started() -> Iterator[EngineCluster]:
         for host in hosts:
             host.import_busybox(IMAGE, programs=["haproxy"])
             host.run("sh", str(BUILD), env={"PYTHON": sys.executable})
-        cluster = EngineCluster(hosts, managers=3, flags=("--tick", "400"))
+        cluster = NodeCluster(hosts, managers=3, flags=("--tick", "400"))
         cluster.create("--dispatcher-heartbeat", "3s")
         cluster.cli("network", "create", "--driver", "overlay", "net")
         create = ("service", "create", "--network", "net", "--restart-delay", "1s")
@@ -70,7 +71,7 @@ def started() -> Iterator[EngineCluster]:
 
 
 @pytest.fixture
-def cluster(started: EngineCluster) -> Iterator[EngineCluster]:
+def cluster(started: NodeCluster) -> Iterator[NodeCluster]:
     """The cluster with a task of `web` on each node. The output of a failed test has the logs."""
     started.wait_nodes("Ready", *NODES)
     started.wait_tasks("web", 3)
@@ -83,18 +84,18 @@ def cluster(started: EngineCluster) -> Iterator[EngineCluster]:
     print(started.logs())
 
 
-def hosts_of(cluster: EngineCluster, service: str) -> list[str]:
+def hosts_of(cluster: NodeCluster, service: str) -> list[str]:
     return [task.host for task in cluster.tasks(service)]
 
 
-def follower(cluster: EngineCluster) -> str:
+def follower(cluster: NodeCluster) -> str:
     """Return a node that neither leads nor has the client."""
-    leader = wait_until(cluster.leader, "there is a leader")
+    leader = cluster.leader().name
     return next(name for name in reversed(NODES) if name not in (leader, CLIENT))
 
 
 @contextmanager
-def load(cluster: EngineCluster, rate: int = RATE) -> Iterator[list[SentRequest]]:
+def load(cluster: NodeCluster, rate: int = RATE) -> Iterator[list[SentRequest]]:
     """Send requests during the context. The list has the failed ones afterwards."""
     [client] = cluster.wait_tasks("client", 1)
     addresses = ("web:80", f"{find_virtual_address(cluster, 'web')}:80")
@@ -117,16 +118,16 @@ def load(cluster: EngineCluster, rate: int = RATE) -> Iterator[list[SentRequest]
 
 
 @contextmanager
-def no_failures(cluster: EngineCluster, rate: int = RATE) -> Iterator[None]:
+def no_failures(cluster: NodeCluster, rate: int = RATE) -> Iterator[None]:
     with load(cluster, rate) as failed:
         yield
     assert len(failed) == 0
 
 
 @contextmanager
-def killed(cluster: EngineCluster, name: str) -> Iterator[None]:
+def killed(cluster: NodeCluster, name: str) -> Iterator[None]:
     """Kill a node process, and start it again at the end of the context."""
-    cluster.kill(name)
+    cluster[name].kill()
     try:
         yield
     finally:
@@ -135,7 +136,7 @@ def killed(cluster: EngineCluster, name: str) -> Iterator[None]:
 
 
 @contextmanager
-def drained(cluster: EngineCluster, name: str) -> Iterator[None]:
+def drained(cluster: NodeCluster, name: str) -> Iterator[None]:
     try:
         cluster.cli("node", "drain", *WAIT, name)
         yield
@@ -144,7 +145,7 @@ def drained(cluster: EngineCluster, name: str) -> Iterator[None]:
 
 
 @contextmanager
-def without_power(cluster: EngineCluster, name: str) -> Iterator[float]:
+def without_power(cluster: NodeCluster, name: str) -> Iterator[float]:
     """Cut the power of a host until the end of the context. Yield the time at which its node became down."""
     cluster.power_off(name)
     try:
@@ -210,12 +211,12 @@ def test_emptying_a_node_loses_no_request(cluster, replicas):
 
 @pytest.mark.parametrize("role", ["server", "client", "leader"])
 def test_a_killed_node_process_loses_no_request(cluster, role):
-    name = {"server": follower(cluster), "client": CLIENT, "leader": cluster.leader()}[role]
+    name = {"server": follower(cluster), "client": CLIENT, "leader": cluster.leader().name}[role]
     with no_failures(cluster):
         with killed(cluster, name):
             time.sleep(ABSENCE_SECONDS)
             if role == "leader":
-                wait_until(lambda: cluster.leader() not in ("", name), "another manager leads")
+                wait_until(lambda: cluster.leader().name != name, "another manager leads")
         # The node process applies the state again.
         time.sleep(MARGIN_SECONDS)
 

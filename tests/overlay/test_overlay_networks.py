@@ -11,8 +11,9 @@ from functools import partial
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import wait_until
 
 MISSING = missing_for_engines("nft", "wg", "wireguard-go", "tcpdump")
 pytestmark = [pytest.mark.skipif(bool(MISSING), reason=f"overlays need {MISSING}"), pytest.mark.timeout(600)]
@@ -57,7 +58,7 @@ class OverlayStack:
     """The cluster with `STACK`."""
 
     def __init__(self, hosts):
-        self.hosts, self.cluster = hosts, EngineCluster(hosts)
+        self.hosts, self.cluster = hosts, NodeCluster(hosts)
         hosts.start_engines(*NODES)
         self.before = {host.name: self.machine_state(host) for host in hosts}
         self.cluster.create("--data-path-port", str(PORT))
@@ -96,7 +97,7 @@ class OverlayStack:
         return set(re.findall(r"Address: (10\.\S+)", self.shell(service, node, f"nslookup -type=a {name}")))
 
     def troubles(self):
-        found = json.loads(self.cluster.run(sys.executable, "-m", "swarmlab", "doctor", "-o", "json", check=False))
+        found = json.loads(self.cluster.cli("doctor", "-o", "json", check=False))
         return [
             f"{one['text']}; {one['remedy']}" for one in found if one["check"] == "networks" and one["level"] != "ok"
         ]
@@ -308,7 +309,7 @@ def test_a_subnet_that_overlaps_or_is_nearly_full_is_named(stack):
 def test_an_encrypted_network_loses_no_packet_while_a_node_process_restarts(stack):
     ping = "ping -i 0.02 -w 120 s_vault-n2 > /tmp/ping & echo $! > /tmp/pid; wait"
     stack.hosts["n1"].docker("exec", "-d", stack.tasks["vault", "n1"].container, "sh", "-c", ping)
-    stack.cluster.kill("n2")
+    stack.cluster["n2"].kill()
     stack.cluster.start("n2")
     stack.cluster.wait_nodes("Ready", "n2")
     summary = stack.shell("vault", "n1", "sleep 3; kill -INT $(cat /tmp/pid); sleep 1; cat /tmp/ping")
@@ -350,7 +351,7 @@ def test_a_task_waits_for_the_subnet_of_a_removed_network(stack):
 
 def test_names_outlive_the_node_process_and_a_leave_restores_the_host(stack):
     """This is the last test: n2 and n3 leave."""
-    stack.cluster.stop("n2")
+    stack.cluster["n2"].stop()
     assert stack.fetch("app", "n2", "web", 60) == stack.fetch("app", "n1", "web", 60) == everywhere("web")
     stack.cluster.start("n2")
     stack.cluster.wait_nodes("Ready", "n2")

@@ -8,8 +8,9 @@ import pytest
 from fleet.earlier_release import unpack_release
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import wait_until
 from swarmlab.bench.ports.hosts import read_text
 
 MISSING = missing_for_engines("nft")
@@ -32,13 +33,13 @@ def test_networks_of_the_last_release_keep_working_and_become_overlays(tmp_path)
     (stack := tmp_path / "stack.yml").write_text(STACK)
     with EngineHosts("n1", "n2", programs=engine_programs()) as hosts:
         hosts.start_engines("n1", "n2")
-        earlier = EngineCluster(hosts, nodes=["n1"], env={"PYTHONPATH": str(release)})
+        earlier = NodeCluster(hosts, nodes=["n1"], version=release)
         earlier.create()
         earlier.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
         [app] = earlier.tasks("s_app")
-        earlier.stop("n1")
+        earlier["n1"].stop()
 
-        cluster = EngineCluster(hosts)
+        cluster = NodeCluster(hosts)
         cluster.start("n1", "n2")
         cluster.wait_nodes("Ready", "n1")
         cluster.join("n2")
@@ -58,14 +59,14 @@ def test_an_update_replaces_the_overlay_process_and_loses_no_request(tmp_path):
     (stack := tmp_path / "stack.yml").write_text(STACK)
     with EngineHosts("n1", programs=engine_programs()) as hosts:
         hosts.start_engines("n1")
-        host, cluster = hosts["n1"], EngineCluster(hosts)
+        host, cluster = hosts["n1"], NodeCluster(hosts)
         cluster.create()
         cluster.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
         [app], [first] = cluster.tasks("s_app"), overlay_processes(host)
         loop = "for _ in $(seq 9999); do [ -e /tmp/end ] && break; wget -qO /dev/null http://web/hostname || exit; done"
         client = host.start(host.tool("docker"), "exec", app.container, "sh", "-c", loop, log="client.log")
-        cluster.stop("n1")
-        updated = EngineCluster(hosts, env={"PYTHONPATH": str(unpack_release("HEAD", tmp_path))})
+        cluster["n1"].stop()
+        updated = NodeCluster(hosts, version=unpack_release("HEAD", tmp_path))
         updated.start("n1")
         wait_until(lambda: len(now := overlay_processes(host)) == 1 and now != [first], "a new process is alone")
         cluster.exec(app, "touch", "/tmp/end")
@@ -76,7 +77,7 @@ def test_a_cluster_in_one_process_has_virtual_addresses_and_leaves_nothing(tmp_p
     (stack := tmp_path / "s.yml").write_text(STACK)
     with EngineHosts("n1", programs=engine_programs()) as hosts:
         hosts.start_engines("n1")
-        host, cluster = hosts["n1"], EngineCluster(hosts)
+        host, cluster = hosts["n1"], NodeCluster(hosts)
         host.docker("run", "--rm", "busybox", "true")  # A new Engine creates a table with its first container.
         wait_until(lambda: "linkdown" in host.run("ip", "route"), "the Engine's bridge is idle again")
         before = host.run("ip", "route"), host.run("nft", "list", "tables")

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from free_ports import free_port
 from msgspec.structs import replace
+from waiting import until
 
 from swarmlab import api
 from swarmlab.edges.tls.new_cluster import create_credentials
@@ -172,11 +173,7 @@ async def daemon(directory: Path, port: int, task: TaskServer, max_files: int = 
 
 async def connect(port: int, host: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Return a connection, as soon as the port is open."""
-    while True:
-        try:
-            return await asyncio.open_connection(host, port)
-        except ConnectionRefusedError:
-            await asyncio.sleep(0.01)
+    return await until(lambda: asyncio.open_connection(host, port), pause=0.01, ignored=(ConnectionRefusedError,))
 
 
 async def ask(port: int, text: str = "hello", host: str = "127.0.0.1") -> str:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import pytest
 from free_ports import free_port
 from relay_harness import route
+from waiting import until
 
 from swarmlab.relay import listeners
 
@@ -29,8 +30,6 @@ async def test_a_taken_port_is_tried_again_after_pauses(monkeypatch: pytest.Monk
         await asyncio.sleep(0.6)
         assert 1 <= looks <= 6
         holder.close()
-        async with asyncio.timeout(5):
-            while not ports.sockets:  # noqa: ASYNC110 - nothing reports it
-                await asyncio.sleep(0.01)
+        await until(lambda: ports.sockets, seconds=5)
     running.cancel()
     ports.close()

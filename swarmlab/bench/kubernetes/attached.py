@@ -22,7 +22,7 @@ from swarmlab.bench.kubernetes.manifests import (
     node_name,
     to_running,
 )
-from swarmlab.bench.kubernetes.process_usage import read_cpu_seconds, read_memory_bytes
+from swarmlab.bench.process_usage import read_cpu_seconds, read_memory_bytes
 from swarmlab.edges.grpc.client import Client
 
 #: A kubelet writes an unchanged status at this interval (`nodeStatusReportFrequency`). Between two, it renews a Lease,

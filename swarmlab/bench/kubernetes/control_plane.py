@@ -16,7 +16,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.bench.kubernetes.manifests import Manifest
-from swarmlab.bench.kubernetes.process_usage import read_cpu_seconds
+from swarmlab.bench.process_usage import read_cpu_seconds
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, connect_kubernetes
 from swarmlab.edges.kubernetes.local_plane import API_SERVER, ETCD, SCHEDULER, ControlPlanePrograms, start_guard
 from swarmlab.edges.process_table import stat_of

@@ -91,7 +91,9 @@ class NetworkHost:
             raise RuntimeError(f"{self.name}: {' '.join(command)} ended with {done.returncode}: {output}")
         return done.stdout + ("" if check else done.stderr)
 
-    def start(self, *command: str, log: str, env: Mapping[str, str] | None = None) -> "subprocess.Popen[bytes]":
+    def start(
+        self, *command: str, log: str, env: Mapping[str, str] | None = None, cwd: Path | None = None
+    ) -> "subprocess.Popen[bytes]":
         """Start a process on this host. Its output goes to the file `log` in the host's directory."""
         with (self.home / log).open("ab") as file:
             process = subprocess.Popen(  # noqa: S603
@@ -100,6 +102,7 @@ class NetworkHost:
                 stdout=file,
                 stderr=file,
                 env=self.environment(env),
+                cwd=cwd,
                 start_new_session=True,
             )
         self.processes.append(process)

@@ -13,10 +13,12 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.bench.cluster import ProgressCallback
+from swarmlab.bench.host_node import SWARMLAB
+from swarmlab.bench.polling import STEP_SECONDS, wait_until
 from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, missing_tools
 from swarmlab.bench.ports.hosts_capacity import measure_capacity
 from swarmlab.bench.ports.hosts_clients import measure_clients, measure_datagrams
-from swarmlab.bench.ports.hosts_cluster import CLIENTS, NODES, SERVER, STEP_SECONDS, WEB, WORKERS, HostsCluster
+from swarmlab.bench.ports.hosts_cluster import CLIENTS, MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
 from swarmlab.bench.ports.hosts_streams import measure_streams
 from swarmlab.bench.ports.outages import Outage, SentRequest, count_requests, record_outage, summarize_requests
 
@@ -64,15 +66,20 @@ async def hosts_bench(bench: HostsBench, progress: ProgressCallback) -> dict[str
     """
     if missing := missing_tools():
         raise api.StateError(f"hosts of their own need {missing}")
-    return await asyncio.to_thread(_measure_all, bench, progress)
+    try:
+        return await asyncio.to_thread(_measure_all, bench, progress)
+    except RuntimeError as error:  # A command has failed.
+        raise api.StateError(str(error)) from error
 
 
 def _measure_all(bench: HostsBench, progress: ProgressCallback) -> dict[str, Any]:
     found: dict[str, Any] = {name: getattr(bench, name) for name in ("rate", "seconds", "replicas")}
     with NetworkHosts(NetworkHost, *NODES, CLIENTS) as hosts:
-        cluster = HostsCluster(hosts, bench.earlier)
+        cluster = PortsHarness(hosts, len(MANAGERS), nodes=NODES, executor="process", program=bench.earlier)
         progress(f"starting {len(NODES)} nodes")
-        cluster.found()
+        # Otherwise the clients would run out of ports.
+        hosts[CLIENTS].run("sysctl", "-w", "net.ipv4.tcp_tw_reuse=1")
+        cluster.create()
         run = _HostsRun(cluster, bench)
         run.start_service()
         measurements: dict[str, Callable[[], dict[str, Any]]] = {
@@ -94,7 +101,7 @@ def _measure_all(bench: HostsBench, progress: ProgressCallback) -> dict[str, Any
 class _HostsRun:
     """A published service, and the events that happen to its cluster."""
 
-    def __init__(self, cluster: HostsCluster, bench: HostsBench) -> None:
+    def __init__(self, cluster: PortsHarness, bench: HostsBench) -> None:
         self._cluster, self._bench = cluster, bench
         self._outages: list[Outage] = []
         self._events: Mapping[str, Callable[[], object]] = {
@@ -153,11 +160,13 @@ class _HostsRun:
 
     def _upgrade(self) -> None:
         """Restart one node process after the other with this version. Its tasks end with it."""
-        for name in NODES:
+        for name, node in self._cluster.members.items():
             earlier = set(self._cluster.relays(name))
-            self._cluster.upgrade(name)
+            node.program, node.stop_seconds = SWARMLAB, STEP_SECONDS
+            node.stop()
+            node.start(wait=True)
             self._cluster.settle(self._bench.replicas)
-            self._cluster.until(partial(self._have_ended, name, earlier), f"the earlier relay of {name} has ended")
+            wait_until(partial(self._have_ended, name, earlier), f"the earlier relay of {name} has ended")
 
     def _have_ended(self, name: str, relays: set[int]) -> bool:
         return relays.isdisjoint(self._cluster.relays(name))
@@ -172,9 +181,9 @@ class _HostsRun:
     def _kill_leader(self) -> None:
         """Kill the node process of the leader. Its relay and its tasks go on."""
         leader = self._cluster.leader()
-        self._cluster.kill_daemon(leader)
+        leader.kill()
         time.sleep(_LEAD_SECONDS)
-        self._cluster.start(leader)
+        leader.start(wait=True)
 
     def _lose_power(self, names: Iterable[str]) -> None:
         """Disconnect hosts and kill all their processes, and start them again later."""
@@ -186,7 +195,7 @@ class _HostsRun:
         time.sleep(_POWER_SECONDS)
         for name in names:
             hosts.cut(hosts[name], cut=False)
-            self._cluster.start(name, wait=False)
+            self._cluster[name].start()
 
     def _partition(self) -> None:
         hosts, name = self._cluster.hosts, WORKERS[1]

@@ -14,10 +14,12 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
+from swarmlab.bench.polling import wait_until
 from swarmlab.bench.ports.connection_load import split_address
 from swarmlab.bench.ports.hosts import find_tool
-from swarmlab.bench.ports.hosts_cluster import MANAGERS, SERVER, WORKERS, HostsCluster, processor_seconds
+from swarmlab.bench.ports.hosts_cluster import MANAGERS, SERVER, WORKERS, PortsHarness
 from swarmlab.bench.ports.request_bench import FULL_CLIENTS, client_program
+from swarmlab.bench.process_usage import processor_seconds
 
 _ENTRY, _EXIT = MANAGERS[0], WORKERS[0]
 _SERVICE, _TASKS = "capacity", 2
@@ -44,7 +46,7 @@ class _Relays:
         pids: Returns their processes.
     """
 
-    def __init__(self, cluster: HostsCluster, addresses: Sequence[str], pids: Callable[[], Iterable[int]]) -> None:
+    def __init__(self, cluster: PortsHarness, addresses: Sequence[str], pids: Callable[[], Iterable[int]]) -> None:
         self._cluster, self._addresses, self._pids = cluster, addresses, pids
 
     def send_requests(self, kept: int) -> dict[str, float]:
@@ -62,7 +64,7 @@ class _Relays:
         return sum(bool(request.failure) for request in self._cluster.send_requests(self._addresses, rate, seconds))
 
 
-def measure_capacity(cluster: HostsCluster) -> dict[str, dict[str, int]]:
+def measure_capacity(cluster: PortsHarness) -> dict[str, dict[str, int]]:
     """Return the result of swarmlab's relays, and that of Envoy if it is installed.
 
     Returns:
@@ -100,13 +102,13 @@ def measure_capacity(cluster: HostsCluster) -> dict[str, dict[str, int]]:
     return found
 
 
-def _start_envoy(cluster: HostsCluster, ports: Sequence[int], stack: ExitStack) -> Callable[[], list[int]]:
+def _start_envoy(cluster: PortsHarness, ports: Sequence[int], stack: ExitStack) -> Callable[[], list[int]]:
     """Start two relays in front of the tasks at these ports. Return a function that returns their processes."""
     pids = []
     link = (cluster.hosts[_EXIT].address, _ENVOY_LINK_PORT)
     configs = {
-        _EXIT: _exit_config(link, [("127.0.0.1", port) for port in ports], cluster.certificates(_EXIT)),
-        _ENTRY: _entry_config(link, cluster.certificates(_ENTRY)),
+        _EXIT: _exit_config(link, [("127.0.0.1", port) for port in ports], cluster[_EXIT].state_dir / "certificates"),
+        _ENTRY: _entry_config(link, cluster[_ENTRY].state_dir / "certificates"),
     }
     for name, config in configs.items():
         host = cluster.hosts[name]
@@ -119,11 +121,11 @@ def _start_envoy(cluster: HostsCluster, ports: Sequence[int], stack: ExitStack) 
         stack.callback(process.terminate)
         pids.append(process.pid)
     address = f"{cluster.hosts[_ENTRY].address}:{_ENVOY_PORT}"
-    cluster.until(lambda: _answers(cluster, address), "Envoy answers")
+    wait_until(lambda: _answers(cluster, address), "Envoy answers")
     return lambda: pids
 
 
-def _answers(cluster: HostsCluster, address: str) -> bool:
+def _answers(cluster: PortsHarness, address: str) -> bool:
     found = json.loads(cluster.run_clients(*client_program([address], 0.1, 100, 1, 1)))
     return not found["failures"]
 

@@ -10,9 +10,11 @@ from statistics import median
 from typing import Any
 
 from swarmlab.bench.latency import latencies
+from swarmlab.bench.polling import wait_until
 from swarmlab.bench.ports.connection_load import split_address
-from swarmlab.bench.ports.hosts_cluster import MANAGERS, NODES, SERVER, WEB, WORKERS, HostsCluster, processor_seconds
+from swarmlab.bench.ports.hosts_cluster import MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
 from swarmlab.bench.ports.outages import count_requests
+from swarmlab.bench.process_usage import processor_seconds
 
 #: Measurements of each kind. The kinds have turns.
 _ROUNDS = 5
@@ -28,7 +30,7 @@ _UDP_RATE = 3000
 _UNUSED_PORTS, _SETTLE_SECONDS = "20000-20999", 5.0
 
 
-def measure_clients(cluster: HostsCluster, port: int, rate: float, seconds: float) -> dict[str, Any]:
+def measure_clients(cluster: PortsHarness, port: int, rate: float, seconds: float) -> dict[str, Any]:
     """Measure requests to a node without tasks, alone and beside clients of other kinds, for so many seconds in total.
 
     Returns:
@@ -63,7 +65,7 @@ def measure_clients(cluster: HostsCluster, port: int, rate: float, seconds: floa
     }
 
 
-def measure_datagrams(cluster: HostsCluster, seconds: float) -> dict[str, Any]:
+def measure_datagrams(cluster: PortsHarness, seconds: float) -> dict[str, Any]:
     """Measure new clients of UDP on the machine of their task, and then, for half the time, ports that nobody uses.
 
     Returns:
@@ -75,7 +77,7 @@ def measure_datagrams(cluster: HostsCluster, seconds: float) -> dict[str, Any]:
     node = WORKERS[0]
     address, placement = f"127.0.0.1:{_UDP_PORT}", ("--constraint", f"node.hostname=={node}")
     with cluster.service("datagrams", f"{_UDP_PORT}:53/udp", (*SERVER, "udp"), *placement) as tasks:
-        cluster.until(lambda: _answers(cluster, address, node), "the server answers datagrams")
+        wait_until(lambda: _answers(cluster, address, node), "the server answers datagrams")
         own = [f"127.0.0.1:{split_address(one)[1]}" for one in tasks.values()]
         send_direct = partial(cluster.send_requests, own, _UDP_RATE, seconds / 20, kind="udp", on=node)
         direct = send_direct()
@@ -106,13 +108,13 @@ def measure_datagrams(cluster: HostsCluster, seconds: float) -> dict[str, Any]:
     }
 
 
-def _answers(cluster: HostsCluster, address: str, node: str) -> bool:
+def _answers(cluster: PortsHarness, address: str, node: str) -> bool:
     """Return whether a few clients of UDP get an answer."""
     requests = cluster.send_requests([address], 10, 0.2, kind="udp", on=node)
     return bool(requests) and not any(request.failure for request in requests)
 
 
-def _sample_relays(cluster: HostsCluster, nodes: Iterable[str]) -> tuple[float, dict[str, float]]:
+def _sample_relays(cluster: PortsHarness, nodes: Iterable[str]) -> tuple[float, dict[str, float]]:
     """Return the time, and the processor seconds so far of the relays of each node."""
     seconds = {name: sum(processor_seconds(cluster.relays(name)).values()) for name in nodes}
     return time.monotonic(), seconds

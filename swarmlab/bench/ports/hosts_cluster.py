@@ -1,20 +1,22 @@
 """A cluster of node processes, each on a host of its own, and clients on another one."""
 
-import os
 import signal
 import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 
 from swarmlab import api
+from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.bench.polling import STEP_SECONDS, wait_until
 from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts
 from swarmlab.bench.ports.outages import SentRequest
+from swarmlab.bench.process_usage import processor_seconds
 from swarmlab.process.message_socket import MessageSocket, time_limit
 
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
@@ -22,83 +24,17 @@ NODES = (*MANAGERS, *WORKERS)
 CLIENTS = "clients"
 #: The service that runs all the time.
 WEB = "web"
-#: Time limit of a step of the cluster.
-STEP_SECONDS = 120.0
 #: Clients have this time for an answer.
 ANSWER_SECONDS = 5.0
 _LOAD, _HELD = (Path(__file__).with_name(name) for name in ("connection_load.py", "held_connections.py"))
 #: Program of the tasks.
 SERVER = (sys.executable, "-P", str(Path(__file__).with_name("request_server.py")), "open")
-#: The command of this version.
-_SWARMLAB = (sys.executable, "-P", "-m", "swarmlab")
 #: Begin of the name of each relay process.
 _RELAY = b"relay-"
 
 
-class HostsCluster:
-    """Three managers and three workers.
-
-    Args:
-        earlier: The command of another version, which runs on each node until `upgrade`; empty: this version.
-    """
-
-    def __init__(self, hosts: NetworkHosts[NetworkHost], earlier: str = "") -> None:
-        self.hosts = hosts
-        self._commands = dict.fromkeys(NODES, (earlier,) if earlier else _SWARMLAB)
-        self._daemons: dict[str, subprocess.Popen[bytes]] = {}
-
-    def found(self) -> None:
-        """Start all nodes and join them."""
-        # Otherwise the clients would run out of ports.
-        self.hosts[CLIENTS].run("sysctl", "-w", "net.ipv4.tcp_tw_reuse=1")
-        for name in NODES:
-            self.start(name)
-        first = self.hosts[MANAGERS[0]]
-        self.cli("swarm", "init", "--advertise-addr", first.address, on=first.name)
-        for name in NODES[1:]:
-            role = "manager" if name in MANAGERS else "worker"
-            token = self.cli("swarm", "join-token", role, "-q", on=first.name).strip()
-            self.cli("swarm", "join", "--token", token, f"{first.address}:2377", on=name)
-
-    def start(self, name: str, *, wait: bool = True) -> None:
-        """Start a node process, and wait until it answers."""
-        host = self.hosts[name]
-        flags = ("--state-dir", str(self._state(name)), "--hostname", name, "--executor", "process")
-        self._daemons[name] = host.start(*self._commands[name], "daemon", *flags, log="daemon.log")
-        if wait:
-            self.until(lambda: bool(self.cli("swarm", "status", on=name)), f"node process {name} answers")
-
-    def upgrade(self, name: str) -> None:
-        """Stop a node process, and start that of this version."""
-        self._daemons[name].terminate()
-        self._daemons[name].wait(STEP_SECONDS)
-        self._commands[name] = _SWARMLAB
-        self.start(name)
-
-    def certificates(self, name: str) -> Path:
-        """Return the directory with the certificates of a node."""
-        return self._state(name) / "certificates"
-
-    def kill_daemon(self, name: str) -> None:
-        """Kill the node process, and nothing else of its host."""
-        self._daemons[name].kill()
-        self._daemons[name].wait()
-
-    def _state(self, name: str) -> Path:
-        return self.hosts[name].home / "state"
-
-    def cli(self, *words: str, on: str = "") -> str:
-        """Return the output of a command, on a manager that answers if no node is named."""
-        group, verb, *rest = words
-        errors = []
-        for name in [on] if on else MANAGERS:
-            path = str(self._state(name) / "swarmlab.sock")
-            command = (*self._commands[name], group, verb, "--socket", path, *rest)
-            try:
-                return self.hosts[name].run(*command, seconds=STEP_SECONDS)
-            except RuntimeError as error:
-                errors.append(str(error))
-        raise api.StateError(errors[-1])
+class PortsHarness(NodeCluster[NetworkHosts[NetworkHost]]):
+    """The published services of a cluster, their relays, and their clients."""
 
     @contextmanager
     def service(self, name: str, port: str, program: Sequence[str], *flags: str) -> Iterator[dict[int, str]]:
@@ -109,41 +45,22 @@ class HostsCluster:
         finally:
             self.cli("service", "rm", name)
 
-    def leader(self) -> str:
-        """Return the name of the leader."""
-        [leader] = [name for name, _, *role in self._nodes() if role == ["Leader"]]
-        return leader
-
-    def _nodes(self) -> list[list[str]]:
-        """Return the name, the state and, for a manager, the role of each node."""
-        lines = self.cli("node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}")
-        return [line.split() for line in lines.splitlines()]
-
     def settle(self, servers: int) -> float:
         """Wait until all nodes are ready and all tasks run, so many of `WEB`. Return the latest time without that.
 
         After a loss of power, the managers call the tasks running until they have contact with the nodes.
         """
+        checks = []
 
         def is_settled() -> bool:
+            checks.append(time.monotonic())
             if len(self.servers(WEB)) != servers:
                 return False
             replicas = [line.split("/") for line in self.cli("service", "ls", "--format", "{{.Replicas}}").split()]
-            return all(state == "Ready" for _, state, *_ in self._nodes()) and all(a == b for a, b in replicas)
+            return set(self.node_states().values()) == {"Ready"} and all(a == b for a, b in replicas)
 
-        return self.until(is_settled, "all nodes are ready and all tasks run")
-
-    def until(self, holds: Callable[[], bool], what: str) -> float:
-        """Wait until something holds. Return the time of the last check that failed, or of the only one."""
-        deadline, checked = time.monotonic() + STEP_SECONDS, time.monotonic()
-        while True:
-            before, checked = checked, time.monotonic()
-            with suppress(api.StateError):
-                if holds():
-                    return before
-            if time.monotonic() > deadline:
-                raise api.StateError(f"not true after {STEP_SECONDS:g} s: {what}")
-            time.sleep(0.2)
+        wait_until(is_settled, "all nodes are ready and all tasks run")
+        return min(checks[-2:])
 
     # Processes
 
@@ -238,15 +155,6 @@ def receive_result(messages: MessageSocket, seconds: float = STEP_SECONDS) -> by
     if output is None:
         raise api.StateError("the clients ended without a result")
     return output
-
-
-def processor_seconds(processes: Iterable[int]) -> dict[int, float]:
-    """Return {process: processor seconds so far} of those that run."""
-    found, ticks = {}, os.sysconf("SC_CLK_TCK")
-    for pid in processes:
-        if fields := _read_process(pid, "stat").rpartition(b")")[2].split():
-            found[pid] = (int(fields[11]) + int(fields[12])) / ticks
-    return found
 
 
 def _read_process(pid: int, file: str) -> bytes:

@@ -10,13 +10,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from swarmlab.bench.polling import STEP_SECONDS, wait_until
 from swarmlab.bench.ports.hosts import NetworkHost
 from swarmlab.bench.ports.hosts_cluster import (
     CLIENTS,
     MANAGERS,
-    STEP_SECONDS,
     WORKERS,
-    HostsCluster,
+    PortsHarness,
     receive_result,
     start_clients,
 )
@@ -41,7 +41,7 @@ class ServerAddresses(NamedTuple):
     streams: str
 
 
-def measure_streams(cluster: HostsCluster, seconds: float) -> dict[str, Any]:
+def measure_streams(cluster: PortsHarness, seconds: float) -> dict[str, Any]:
     """Measure transfers at a published port, and straight from their tasks.
 
     Returns:
@@ -59,7 +59,7 @@ def measure_streams(cluster: HostsCluster, seconds: float) -> dict[str, Any]:
             "direct": ServerAddresses(*files.values(), *streams.values()),
         }
         # Only a published port lets its clients wait until the programs listen.
-        cluster.until(lambda: are_serving(cluster.hosts[CLIENTS], ways["published"], checksum), "the servers answer")
+        wait_until(lambda: are_serving(cluster.hosts[CLIENTS], ways["published"], checksum), "the servers answer")
         before = cluster.relay_megabytes()
         results = transfer(cluster.hosts[CLIENTS], ways, checksum, seconds)
         return {**results, "relay_megabytes_before": before, "relay_megabytes": cluster.relay_megabytes()}

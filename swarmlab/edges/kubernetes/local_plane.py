@@ -139,11 +139,6 @@ class ControlPlanePrograms:
         except (FileNotFoundError, ProcessLookupError):
             return None
 
-    def processor_seconds(self, program: str) -> float:
-        """Return the processor time of a running program since its start."""
-        fields = Path(f"/proc/{self.pid(program)}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
     def log(self, program: str) -> str:
         """Return the output of all runs of a program."""
         return (self.directory / f"{program}.log").read_text(errors="replace")

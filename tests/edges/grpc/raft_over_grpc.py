@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-from waiting import PATIENCE_SECONDS
+from waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.edges.disk import SqliteRaftStorage
@@ -27,13 +27,6 @@ from swarmlab.raft import RaftId
 from swarmlab.store import ProposalResult, Store
 
 TICK_SECONDS = 0.03
-
-
-async def until(ready: Callable[[], object]) -> None:
-    """Wait until the condition holds."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not ready():  # noqa: ASYNC110  # what is waited for is many things
-            await asyncio.sleep(0.005)
 
 
 class RaftNode:

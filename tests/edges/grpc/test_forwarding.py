@@ -7,8 +7,7 @@ import grpc
 import pytest
 from control_fakes import FakeLabBackend, control_server
 from managers_harness import MANAGER, WORKER, call, code, running_managers
-from raft_over_grpc import until
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import (
     Annotations,

@@ -21,7 +21,8 @@ MEMBER = """
 import asyncio, json, os, sys
 from pathlib import Path
 sys.path[:0] = sys.argv[1].split(":")
-from raft_over_grpc import RaftNode, until
+from raft_over_grpc import RaftNode
+from waiting import until
 from swarmlab.api import NodeId
 from swarmlab.node import MemberList, RaftMember, first_manager_state, joining_manager_state
 from swarmlab.raft import RaftId

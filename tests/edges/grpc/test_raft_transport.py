@@ -5,7 +5,8 @@ from contextlib import asynccontextmanager
 
 import grpc
 import pytest
-from raft_over_grpc import RaftNodes, until
+from raft_over_grpc import RaftNodes
+from waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.api.proto.raft_pb2 import Parcel, ParcelsReceived

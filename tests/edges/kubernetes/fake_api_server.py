@@ -3,11 +3,9 @@
 import asyncio
 import json
 import ssl
-import time
 
 from aiohttp import web
 from free_ports import free_port
-from waiting import PATIENCE_SECONDS
 
 from swarmlab.edges.kubernetes.local_plane import ControlPlanePrograms
 
@@ -82,10 +80,3 @@ def stream(*parts):
         return response
 
     return answer
-
-
-async def until(holds):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, holds
-        await asyncio.sleep(0.005)

@@ -8,7 +8,8 @@ import time
 
 import pytest
 from aiohttp import web
-from fake_api_server import never, until
+from fake_api_server import never
+from waiting import until
 
 from swarmlab.edges.kubernetes import LeaderLease, LeaseTimes, lease
 

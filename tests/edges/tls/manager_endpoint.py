@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-from waiting import PATIENCE_SECONDS
+from waiting import until
 
 from swarmlab.api import (
     GetRootCACertificateRequest,
@@ -140,9 +140,7 @@ class ManagerEndpoint:
 
     async def connections(self, count: int) -> None:
         """Wait until the terminator has that many connections."""
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while len(self.front) != count:  # noqa: ASYNC110 - the front tells nobody
-                await asyncio.sleep(0)
+        await until(lambda: len(self.front) == count, pause=0)
 
     @property
     def address(self) -> str:

@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 import pytest
 from manager_endpoint import AuthorityFixture, ManagerEndpoint, manager_endpoint
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import Forbidden, NodeRole, StateError
 from swarmlab.ca import ConnectionPeer, Identity
@@ -257,9 +257,7 @@ async def test_a_stop_leaves_nothing_open_though_the_server_inside_is_deaf(tmp_p
             port = ManagerEndpoint(authority, front, security)
             _, writer = await stack.enter_async_context(raw(port, client(port)))
             writer.write(bytes(1 << 22))
-            async with asyncio.timeout(PATIENCE_SECONDS):
-                while not opened or not opened[0].get_write_buffer_size():  # noqa: ASYNC110  # nothing tells of it
-                    await asyncio.sleep(0.01)
+            await until(lambda: opened and opened[0].get_write_buffer_size(), pause=0.01)
         assert len(opened) == 1
         assert ended_ones == opened
     stopped.set()

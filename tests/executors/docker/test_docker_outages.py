@@ -18,7 +18,7 @@ from executor_harness import (
     docker_harness,
     refused,
 )
-from waiting import PATIENCE_SECONDS, wait_until
+from waiting import PATIENCE_SECONDS, until, wait_until
 
 from swarmlab.agent.exec import ControllerOperation, Interrupt
 from swarmlab.api import (
@@ -54,8 +54,7 @@ class Wire:
         for writer in list(self._ends):
             writer.transport.abort()
         await asyncio.to_thread(os.unlink, self.path)
-        while self._ends:  # noqa: ASYNC110 - each connection ends in a task of its own
-            await asyncio.sleep(0)
+        await until(lambda: not self._ends, pause=0)
 
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         there, out = await asyncio.open_unix_connection(self._behind)
@@ -155,8 +154,7 @@ async def test_a_worker_may_start_before_its_engine(engine_at: str, engine: Cont
     async with ControllerDriver(executor, lambda event: None) as execution:
         adopting = asyncio.create_task(execution.adopt([]))
         async with asyncio.timeout(PATIENCE_SECONDS):
-            while "adopt_waits" not in caplog.text:  # noqa: ASYNC110 - a log has no event
-                await asyncio.sleep(0.01)
+            await until(lambda: "adopt_waits" in caplog.text)
             await wire.mend()
             await adopting
     await executor.close()

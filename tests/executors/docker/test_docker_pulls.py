@@ -9,7 +9,7 @@ import pytest
 from docker_engine import TEST_IMAGE, image_tar
 from docker_registry import Registry, serving
 from executor_harness import LiveExecutorHarness, docker_harness
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.agent.exec import ControllerOperation
 from swarmlab.api import ExecutorError
@@ -135,8 +135,7 @@ async def test_a_pull_outlives_the_task_that_asked(engine: ContainerEngine, regi
     image = f"{registry.host}/team/app"
     pulls = ImagePuller(engine)
     asking = asyncio.create_task(pulls.ensure_image(image, "always", ""))
-    while not registry.asked:  # noqa: ASYNC110 - the engine asks in its own time
-        await asyncio.sleep(0.005)
+    await until(lambda: registry.asked)
     asking.cancel()
     with pytest.raises(asyncio.CancelledError):
         await asking

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from executor_harness import FOREVER, LiveExecutorHarness, process_harness, refused, span
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.agent.exec import ControllerOperation, Dependencies
 from swarmlab.api import (
@@ -81,13 +81,6 @@ def names(path: Path) -> list[str]:
 
 def content(path: Path) -> str:
     return path.read_text()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for an event outside this process."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not condition():  # noqa: ASYNC110 - nobody tells us
-            await asyncio.sleep(0.01)
 
 
 async def test_an_image_alone_is_a_clear_error(node: LiveExecutorHarness) -> None:

@@ -1,98 +1,92 @@
-"""A host that runs a swarmlab daemon."""
+"""What tests ask of a node on a host."""
 
-import json
 import signal
 import subprocess
-import sys
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any
 
 from command_line import run_command
-from interop.hosts import Host, end, until
+from interop.hosts import Host
 from interop.steps import Steps
 from waiting import with_timeout_flag
 
+from swarmlab.api import DaemonState
+from swarmlab.bench.host_node import HostNode
+from swarmlab.bench.ports.hosts import NetworkHost
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.daemon.recovery import view_with_log
+from swarmlab.daemon.state_directory import StateDirectory
+from swarmlab.daemon.stored_logs import open_raft_log
+from swarmlab.edges.grpc.client import Client
+from swarmlab.node import RecoveredState
+from swarmlab.store import Snapshot
 
-SWARMLAB = str(Path(sys.executable).with_name("swarmlab"))
-PORT = 2377
+LOOPBACK = "127.0.0.1"
 
 
-class SwarmlabHost:
-    """The daemon of one host, and the commands that run there.
+class InspectedNode(HostNode):
+    """A node that listens only at the address of its host. `steps` prints for `show`."""
 
-    Args:
-        host: The host.
-        executor: Executor of its tasks.
-        flags: Further flags of `swarmlab daemon`.
-    """
+    stop_seconds = 40
 
-    def __init__(self, host: Host, steps: Steps, executor: str = "process", flags: tuple[str, ...] = ()) -> None:
-        self.host = host
-        self.steps = steps
-        self.state = host.home / "state"
-        self._words = (
-            "daemon", "--state-dir", str(self.state), "--hostname", host.name, "--executor", executor,
-            "--listen-addr", f"{host.address}:{PORT}", "--advertise-addr", host.address, *flags,
-        )  # fmt: skip
-        self._process: subprocess.Popen[bytes] | None = None
+    def __init__(self, host: NetworkHost, executor: str, flags: Sequence[str] = (), steps: Steps | None = None) -> None:
+        super().__init__(host, executor, flags)
+        self.steps = steps or Steps()
+        addresses = (f"{LOOPBACK}:0",) if host.address == LOOPBACK else (self.addr, "--advertise-addr", host.address)
+        self.flags += ("--listen-addr", *addresses)
 
-    @property
-    def address(self) -> str:
-        """Address of the manager."""
-        return f"{self.host.address}:{PORT}"
-
-    @property
-    def _socket(self) -> Path:
-        return self.state / "swarmlab.sock"
-
-    @property
-    def runs(self) -> bool:
-        """Whether the daemon was started, and not stopped by `stop`."""
-        return self._process is not None
-
-    def start(self) -> None:
-        """Start the daemon, and wait until it answers."""
-        self._process = self.host.start(SWARMLAB, *self._words, log="swarmlab.log", env={"SWARMLAB_PULL": "never"})
-        until(lambda: bool(self("swarm", "status", "-o", "json")), what=f"an answer of the node of {self.host.name}")
-
-    def stop(self, number: int = signal.SIGTERM) -> None:
-        """Send that signal to the daemon, and wait for its end."""
-        assert self._process is not None, "it was not started"
-        end(self._process, number)
-        self._process = None
-
-    def __call__(self, *words: str, check: bool = True) -> str:
-        """Return the output of `swarmlab WORDS`.
-
-        Raises:
-            RuntimeError: It failed. The message has the output.
-        """
+    def cli(self, *words: str, check: bool = True, text: str = "") -> str:
         # It needs only the socket, which every host of this machine can reach, so it runs in this process.
         handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
-        done = run_command(with_timeout_flag(words), self._socket)
+        done = run_command(with_timeout_flag(words), self.socket, text)
         for number, handler in handlers.items():
             signal.signal(number, handler)  # the event loop of the command has reset them
         if done.code == Exit.INTERRUPTED:
             raise KeyboardInterrupt
         if check and done.code != 0:
             output = (done.err + done.out).strip()
-            raise RuntimeError(f"{self.host.name}: swarmlab {' '.join(words)} ended with {done.code}: {output}")
+            raise RuntimeError(
+                f"{self.name}: swarmlab {' '.join(words)} ended with {done.code}: {output}\n{self.tail()}"
+            )
         return (done.out + ("" if check else done.err)).strip()
 
     def show(self, *words: str, check: bool = True) -> str:
         """Return and print the output of `swarmlab WORDS`."""
-        return self.steps.shown(f"{self.host.name}: swarmlab {' '.join(words)}", self(*words, check=check))
+        return self.steps.shown(f"{self.name}: swarmlab {' '.join(words)}", self.cli(*words, check=check))
 
     def follow(self, *words: str, log: str) -> subprocess.Popen[bytes]:
         """Run `swarmlab WORDS` in the background. Its output goes to the file `log` of the host."""
-        return self.host.start(SWARMLAB, *words, log=log, env={"SWARMLAB_SOCKET": str(self._socket)})
+        return self.host.start(*self.program, *words, log=log, env={"SWARMLAB_SOCKET": str(self.socket)})
 
-    def json(self, *words: str) -> Any:
-        """Return the decoded output with `-o json`."""
-        return json.loads(self(*words, "-o", "json"))
+    async def is_at(self, *states: DaemonState) -> bool:
+        """Return whether the process answers, and has one of these states."""
+        status = await self.status()
+        return status is not None and status.state in states
+
+    async def has_session(self) -> bool:
+        status = await self.status()
+        return status is not None and status.state is DaemonState.ACTIVE and not status.error
 
     # State of the manager
+
+    async def applied_version(self, seconds: float = 5) -> int:
+        async with Client(self.socket, timeout=seconds) as client:
+            return (await client.status()).version
+
+    async def stored_state(self) -> Snapshot:
+        """Return the state in the log of a stopped manager, with all entries applied."""
+        return view_with_log(self.read_log())
+
+    def read_log(self) -> RecoveredState:
+        """Return the manager's last snapshot and the entries after it. The process does not run."""
+        assert not self.runs, f"{self.name} runs"
+        state = StateDirectory(self.state_dir)
+        try:
+            with open_raft_log(state, None) as recovered:
+                assert recovered is not None, f"{self.name} has no log"
+                return recovered
+        finally:
+            state.release()
 
     def nodes(self) -> dict[str, Any]:
         """Return {host name, or id before the first session: node}; the newest node of each name."""
@@ -103,7 +97,7 @@ class SwarmlabHost:
         """Return {host name: state}."""
         return {name: node["status"].get("state", "unknown") for name, node in self.nodes().items()}
 
-    def node_id(self, host: Host) -> str:
+    def id_of(self, host: Host) -> str:
         """Return the node id of that host."""
         return str(self.nodes()[host.name]["id"])
 
@@ -132,7 +126,3 @@ class SwarmlabHost:
         """Return the containers of these tasks. An Engine still lists containers for a moment after their end."""
         running = self.running(service)
         return {task["status"]["container"]["container_id"] for task in self.tasks(service) if task["id"] in running}
-
-    def remove_service(self, service: str) -> None:
-        """Remove the service."""
-        self("service", "rm", service)

@@ -1,14 +1,20 @@
 """Processor time and memory of other processes, with those that they have started."""
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
 
+def processor_seconds(pids: Iterable[int], *, reaped: bool = False) -> dict[int, float]:
+    """Return {process: processor seconds so far} of those that exist. `reaped` adds their children that have ended."""
+    times, ticks = slice(11, 15 if reaped else 13), os.sysconf("SC_CLK_TCK")
+    return {pid: sum(map(int, fields[times])) / ticks for pid, fields in _read_stats(pids).items()}
+
+
 def read_cpu_seconds(pid: int) -> float:
     """Return the processor time of a process and its descendants, also of those that have ended."""
-    ticks = sum(int(field) for fields in _read_family(pid).values() for field in fields[11:15])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(processor_seconds(_read_family(pid), reaped=True).values())
 
 
 def read_memory_bytes(pid: int) -> tuple[int, int]:
@@ -23,13 +29,19 @@ def read_memory_bytes(pid: int) -> tuple[int, int]:
     return found["VmRSS"], found["VmHWM"]
 
 
-def _read_family(pid: int) -> dict[int, list[bytes]]:
-    """Return {pid: fields of /proc/PID/stat after the name} of a process and its descendants."""
+def _read_stats(pids: Iterable[int]) -> dict[int, list[bytes]]:
+    """Return {pid: fields of /proc/PID/stat after the name}."""
     table = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
+    for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):  # It has ended.
-            table[int(path.parts[2])] = path.read_bytes().rpartition(b")")[2].split()
+            table[pid] = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    return table
+
+
+def _read_family(pid: int) -> list[int]:
+    """Return a process and its descendants."""
+    table = _read_stats(int(path.name) for path in Path("/proc").glob("[0-9]*"))
     family = [pid] if pid in table else []
     for parent in family:
         family.extend(child for child, fields in table.items() if int(fields[1]) == parent)
-    return {member: table[member] for member in family}
+    return family
