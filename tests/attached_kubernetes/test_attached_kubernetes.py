@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from kubernetes_plane import deployment, node, pod
-from waiting import wait_until
+from waiting import until
 
 from swarmlab import api
 from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
@@ -26,10 +26,6 @@ def has_node(found):
 async def placed(plane, count, **query):
     pods = await asyncio.to_thread(plane.wait_for_pods, count, has_node, **query)
     return [each["spec"]["nodeName"] for each in pods]
-
-
-async def until(holds):
-    await asyncio.to_thread(wait_until, holds, lambda: "it has not happened")
 
 
 def logged(cluster, name):
@@ -100,7 +96,7 @@ async def test_kubectl_shows_why_a_pod_is_not_bound(kubernetes, tmp_path):
     )
     async with attached(tmp_path):
         await asyncio.to_thread(kubernetes.wait_for_pods, 2, lambda found: found["status"].get("conditions"))
-        await until(lambda: len(kubernetes.list("events", fieldSelector="source=swarmlab")) == 2)
+        await until(lambda: len(kubernetes.list("events", fieldSelector="source=swarmlab")) == 2, pause=0.02)
     assert "FailedScheduling" in (big := kubernetes.kubectl("describe", "pod", "big"))
     assert "insufficient resources on 1 node" in big
     assert "swarmlab does not model persistent volumes" in kubernetes.kubectl("describe", "pod", "db")

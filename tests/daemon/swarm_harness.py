@@ -1,12 +1,11 @@
 """Harness of daemons on the loopback: real TLS and sockets, tasks that are simulated or plain processes."""
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Self
 
-from waiting import PATIENCE_SECONDS
+from waiting import until
 
 from swarmlab.api import (
     Annotations,
@@ -162,35 +161,7 @@ class SwarmHarness:
             yield client
 
     async def until(self, holds: Callable[[], object], what: str) -> None:
-        """Wait until `holds` is true. Check it after each event, commit, or change of a group."""
-        news = asyncio.Event()
-        watches = []
-        for process in self.processes.values():
-            manager = process.member.manager if process.member is not None else None
-            if manager is not None:
-                watches.append(manager.manager.store.watch(None, lambda _: news.set()))
-                manager.replica.subscribe(lambda _: news.set())
-
-        async def listen(process: Daemon) -> None:
-            async for _ in process.event_log.stream(process.event_log.last_index):
-                news.set()
-
-        listeners = [asyncio.create_task(listen(process)) for process in self.processes.values()]
-        try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
-                while not holds():
-                    news.clear()
-                    # Reachability also changes without a notification.
-                    with suppress(TimeoutError):
-                        await asyncio.wait_for(news.wait(), 0.5)
-        except TimeoutError:
-            raise AssertionError(f"{what}: it did not come\n{self.last_events()}") from None
-        finally:
-            for listener in listeners:
-                listener.cancel()
-            for watch in watches:
-                watch.cancel()
-            await asyncio.gather(*listeners, return_exceptions=True)
+        await until(holds, lambda: f"{what}\n{self.last_events()}", pause=0.05)
 
     def last_events(self) -> str:
         """Return the last events of every daemon, for the message of a failed test."""

@@ -120,9 +120,7 @@ async def test_kills_lose_nothing_that_was_acknowledged(tmp_path: Path, seed: in
         # Kill after a number of responses, not after a time, since the load of the machine varies.
         enough = len(acknowledged) + rng.randrange(1, 12)
         creating = asyncio.create_task(_create_until_killed(socket, acknowledged, round_number * 1000))
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while len(acknowledged) < enough and not creating.done():  # noqa: ASYNC110 - another task fills it
-                await asyncio.sleep(0.001)
+        await until(lambda enough=enough, task=creating: len(acknowledged) >= enough or task.done(), pause=0.001)
         # In every other round, the kill follows the last response at once: a write that was acknowledged before it was
         # on the disk is lost then.
         if round_number % 2:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import waiting
 from command_line import SWARMLAB
 from waiting import PATIENCE_SECONDS
 
@@ -43,26 +44,7 @@ def a_service(replicas: int) -> ServiceSpec:
 
 
 async def until(fleet: EmbeddedCluster, holds: Callable[[], object], what: str) -> None:
-    """Wait for a commit or an event after which `holds` is true."""
-    news = asyncio.Event()
-    watch = fleet.watch(None, lambda _: news.set())
-
-    async def listen() -> None:
-        async for _ in fleet.follow_events(fleet.event_log.last_index):
-            news.set()
-
-    listener = asyncio.create_task(listen())
-    try:
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while not holds():
-                news.clear()
-                await news.wait()
-    except TimeoutError:
-        raise AssertionError(f"{what}: it did not come; {[e.name for e in fleet.events()[-20:]]}") from None
-    finally:
-        listener.cancel()
-        watch.cancel()
-        await asyncio.gather(listener, return_exceptions=True)
+    await waiting.until(holds, lambda: f"{what}; {[event.name for event in fleet.events()[-20:]]}")
 
 
 def running(fleet: EmbeddedCluster) -> int:
@@ -161,8 +143,7 @@ async def test_locked_managers_wait_for_the_unlock_key(tmp_path: Path) -> None:
         await until(cluster, lambda: all(b'"locked":true' in file.read_bytes() for file in keys), "keys are locked")
 
     async def unlock() -> None:
-        while not socket.exists():  # noqa: ASYNC110 - a file has no event
-            await asyncio.sleep(0.05)
+        await waiting.until(socket.exists, pause=0.05)
         for _ in keys:
             await command(socket, "swarm", "unlock", text=key)
 
