@@ -59,7 +59,7 @@ def find_token(printed: str) -> str:
 
 async def until_equal(read: Callable[[], Awaitable[object]], wanted: object) -> None:
     """Wait until `read` returns that value. An error of the cluster counts as another value."""
-    seen = [None]
+    seen: list[object] = [None]
 
     async def is_equal() -> bool:
         seen.append(await read())

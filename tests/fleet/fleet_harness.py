@@ -127,7 +127,7 @@ class FleetHarness:
         names = (*self._managers, *self._workers)
         with contextlib.ExitStack() as stack:
             hosts = NetworkHosts(NetworkHost, *names) if self.apart else LoopbackHosts(LoopbackHost, *names)
-            self.hosts = stack.enter_context(hosts)
+            self.hosts: NetworkHosts[Any] = stack.enter_context(hosts)
             self.cluster = NodeCluster(self.hosts, len(self._managers), TICKS, kind=InspectedNode)
             self.members = cast("dict[str, InspectedNode]", self.cluster.members)
             self.managers = [self[name] for name in self._managers]

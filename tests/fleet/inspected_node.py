@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from command_line import run_command
-from interop.hosts import Host
 from interop.steps import Steps
 from waiting import with_timeout_flag
 
@@ -97,11 +96,11 @@ class InspectedNode(HostNode):
         """Return {host name: state}."""
         return {name: node["status"].get("state", "unknown") for name, node in self.nodes().items()}
 
-    def id_of(self, host: Host) -> str:
+    def id_of(self, host: NetworkHost) -> str:
         """Return the node id of that host."""
         return str(self.nodes()[host.name]["id"])
 
-    def on(self, host: Host) -> tuple[str, str]:
+    def on(self, host: NetworkHost) -> tuple[str, str]:
         """Return the flags that place a task on that host."""
         return "--constraint", f"node.hostname=={host.name}"
 
