@@ -207,8 +207,9 @@ def main() -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     owner = connect_owner()
-    found = ConnectionLoad(kind, addresses.split(","), float(rate), float(timeout)).run(owner.fileno())
-    MessageSocket(owner).send(json.dumps(found).encode())
+    load, messages = ConnectionLoad(kind, addresses.split(","), float(rate), float(timeout)), MessageSocket(owner)
+    messages.send(b"ready")
+    messages.send(json.dumps(load.run(owner.fileno())).encode())
 
 
 if __name__ == "__main__":

@@ -142,6 +142,7 @@ class LoadRun:
 
     def __init__(self, messages: MessageSocket) -> None:
         self._messages = messages
+        receive_result(messages)  # The clients are ready. Their start may take longer than a short measurement.
 
     def finish(self) -> list[SentRequest]:
         """End the load and return all requests."""
