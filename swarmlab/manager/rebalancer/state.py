@@ -392,8 +392,10 @@ def resume(view: Snapshot) -> tuple[api.Changes, None]:
     if not before.blocking_reason and not before.failures:
         raise api.Precondition("the rebalancer is neither paused nor halted, and no move has failed")
     failures, retried = (before.failures, before.retried) if before.paused else ((), ())
+    # Otherwise, a pause for each deployment would prevent the halt after repeated failures.
+    count = before.failed_plans if before.paused and not before.halted else 0
     return state_changes(
-        view, lambda state: replace(state, paused="", halted="", failures=failures, retried=retried, failed_plans=0)
+        view, lambda state: replace(state, paused="", halted="", failures=failures, retried=retried, failed_plans=count)
     ), None
 
 
