@@ -33,6 +33,8 @@ class SpecRepair(Struct):
     has_written: bool = False
     #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
     has_restored: bool = False
+    #: The spec for rollbacks has to stay temporary until the owner ends a paused update.
+    awaits_owner: bool = False
     #: Since when the first task of an update that has copied the temporary spec runs.
     updated_since: api.Instant | None = None
     repetition: UpdateRepetition = field(default_factory=UpdateRepetition)
@@ -40,7 +42,8 @@ class SpecRepair(Struct):
     @property
     def is_idle(self) -> bool:
         """Whether no write is left, unless it has to wait for an update by the owner."""
-        return not (self.has_written or self.has_restored or self.repetition.reverted or self.repetition.due)
+        has_remains = (self.has_written or self.has_restored) and not self.awaits_owner
+        return not (has_remains or self.repetition.reverted or self.repetition.due)
 
     def restore(self, view: Snapshot, reading: ServiceReading, attempt: MoveAttempt, now: api.Instant) -> Step | None:
         """Return the step of the first rule that applies; None once the temporary spec of the attempt is gone."""
@@ -105,6 +108,7 @@ class SpecRepair(Struct):
     def remove_remains(self, reading: ServiceReading, now: api.Instant) -> SpecWrite | Wait:
         """Replace the temporary spec for rollbacks, or wait for the end of an update."""
         spec = reading.spec if _is_restore_paused(reading, is_own=self.has_restored) else find_repair(reading)
+        self.awaits_owner = spec is None and reading.update_state in ("paused", "rollback_paused")
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed_during_move(reading) and reading.live and not any(map(is_running, reading.live))
         if spec is not None:

@@ -272,3 +272,19 @@ def test_an_update_waits_for_a_moving_task_that_needs_minutes(seed: int) -> None
     swarm.images["good"] = ImageModel(start=150)
     _deploy_during_a_move(swarm, "next").run(240)
     assert (swarm.fewest["shop"], _images(swarm)) == (2, ["next", "next"])
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_paused_deployment_does_not_hold_up_the_one_that_mends_it(order: str) -> None:
+    """`rebalance pause --wait` returns once the status has no move."""
+    swarm = _create(0, order, "pause")
+    stack, attached = copy.deepcopy(_spec(swarm)), AttachedHarness(swarm, {"mode": "auto"})
+    while find_label(_spec(swarm)) is None:
+        attached.run(0.05)
+    for image, is_left in (("bad", True), ("next", False)):
+        attached.run(2)
+        stack["TaskTemplate"]["ContainerSpec"]["Image"] = image
+        swarm.write("shop", swarm.services["shop"]["Version"]["Index"], copy.deepcopy(stack))
+        attached.run(120)
+        assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (is_left, False)
+    assert set(_images(swarm)) == {"next"}
