@@ -22,7 +22,7 @@ def moving(swarm):
     return cluster
 
 
-def pause(cluster, **changes):
+def run(cluster, words="pause --wait", **changes):
     """Run the command, and let the time pass while it waits. `changes` are made to each status."""
     read_status = Client.rebalance_status
 
@@ -31,14 +31,14 @@ def pause(cluster, **changes):
         return replace(await read_status(client), **changes)
 
     with patch.object(Client, "rebalance_status", read_later):
-        return cluster.run("rebalance pause --wait")
+        return cluster.run(f"rebalance {words}")
 
 
 def test_it_returns_after_the_move_under_way_and_no_other_begins(moving):
-    done = pause(moving)
+    done = run(moving)
     assert (done.code, done.err) == (Exit.OK, "waiting for the end of plan 1\n")
     assert "1 of 2 moves made, 1 left" in moving.type("rebalance status")
-    assert pause(moving).err == ""
+    assert run(moving).err == ""
 
 
 @pytest.mark.parametrize(
@@ -50,5 +50,10 @@ def test_it_returns_after_the_move_under_way_and_no_other_begins(moving):
     ],
 )
 def test_it_reports_what_makes_a_deployment_unsafe(moving, changes, code, words):
-    done = pause(moving, **changes)
+    done = run(moving, **changes)
     assert (done.code, words in done.err) == (code, True), done.err
+
+
+def test_the_end_of_a_pause_names_the_halt_that_it_ends(moving):
+    moving.type("rebalance pause")
+    assert run(moving, "resume", halted="db has stopped").err == "Warning: this has also ended a halt: db has stopped\n"

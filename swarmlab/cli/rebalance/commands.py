@@ -250,7 +250,10 @@ async def _wait_until_idle(client: Client) -> api.RebalanceStatus:
 async def resume(options: argparse.Namespace) -> None:
     """End a pause or halt of the rebalancer, or allow failed moves again."""
     async with connect(options) as client:
+        before = await client.rebalance_status()
         await client.rebalance_resume()
+    if before.paused and before.halted:  # A script that only ends its own pause would hide this.
+        print_line(f"Warning: this has also ended a halt: {before.halted}", error=True)
     print("Rebalancer resumed.")
 
 
