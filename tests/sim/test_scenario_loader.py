@@ -35,6 +35,12 @@ def _error(folder: Path, text: str) -> str:
     return message.removeprefix(f"scenario {path}: ")
 
 
+@pytest.mark.parametrize("head", ["", "version: '3'\n", "x-shared: {}\n"])
+def test_a_stack_file_is_told_from_a_faulty_scenario(tmp_path: Path, head: str) -> None:
+    assert "a stack file" in _error(tmp_path, head + "services: {web: {image: alpine, deploy: {replicas: 2}}}")
+    assert "a stack file" not in _error(tmp_path, head + GOOD.replace("until: 20s", ""))
+
+
 def test_missing_fields_have_defaults(tmp_path: Path) -> None:
     scenario = load_scenario(_write(tmp_path, GOOD))
     assert [name for node in scenario.nodes for name in node.names()] == ["w1", "w2"]

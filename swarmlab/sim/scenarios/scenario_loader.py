@@ -30,6 +30,11 @@ from swarmlab.sim.scenarios.scenario import (
     parse_word,
 )
 
+_STACK_HINT = (
+    "; this looks like a stack file. Wanted a scenario, with `description`, `nodes`, `until` and services such as "
+    "`web: {replicas: 4, cpus: 0.5}`; see docs/reference/scenario-files.md"
+)
+
 #: Place in the file, and a function that raises `InvalidSpec` if its value is invalid.
 _Check = tuple[str, Callable[[], object]]
 
@@ -140,13 +145,20 @@ def load_scenario(path: Path) -> Scenario:
     try:
         scenario = msgspec.convert(document, Scenario)
     except msgspec.ValidationError as error:
-        raise api.InvalidSpec(f"scenario {path}: {error}{_suggest_key(str(error))}") from error
+        hint = _STACK_HINT if _looks_like_stack(document) else _suggest_key(str(error))
+        raise api.InvalidSpec(f"scenario {path}: {error}{hint}") from error
     for place, check in _checks(scenario):
         try:
             check()
         except api.InvalidSpec as error:
             raise api.InvalidSpec(f"scenario {path}: {place}: {error}") from error
     return scenario
+
+
+def _looks_like_stack(document: object) -> bool:
+    """Return whether the document has services, but none of the other main keys of a scenario."""
+    keys = set(document) if isinstance(document, dict) else set()
+    return "services" in keys and keys.isdisjoint({"description", "nodes", "until"})
 
 
 def _suggest_key(error: str) -> str:
