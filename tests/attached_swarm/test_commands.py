@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import stat
 from pathlib import Path
 
 import msgspec
@@ -47,6 +48,19 @@ async def test_doctor_says_what_docker_does_not_show(tmp_path: Path) -> None:
         _, out, _ = await run(tmp_path, address, "doctor")
     assert "not checked: Docker does not show the clocks of nodes" in out
     assert "Docker does not show those of nodes" in out
+
+
+async def test_only_doctor_passes_the_socket_of_a_killed_process(tmp_path: Path) -> None:
+    socket = tmp_path / ".swarmlab/run/control.sock"
+    socket.parent.mkdir(mode=0o700, parents=True)
+    os.mknod(socket, stat.S_IFSOCK | 0o600)
+    swarm = SwarmKitModel("a", "b")
+    swarm.node_specs["a"] |= {"Availability": "pause", "Labels": {"swarmlab.move.source": "site.1.paused"}}
+    async with model_engine(tmp_path, swarm) as address:
+        assert (await run(tmp_path, address, "rebalance", "apply"))[0] == 6
+        await run(tmp_path, address, "doctor")
+    assert swarm.node_specs["a"]["Availability"] == "active"
+    assert "the process that created it has ended" in (await run(tmp_path, address, "doctor"))[1]
 
 
 async def test_commands_that_change_objects_name_the_docker_command(tmp_path: Path) -> None:

@@ -112,7 +112,7 @@ class RpcClient:
         reason = "the process that created it has ended" if self.path.exists() else "it does not exist"
         return api.StateError(
             f"no cluster answers at the socket {self.path}: {reason}; start one with `swarmlab --strategy=NAME`, "
-            "or name the socket of a running one"
+            "or name the socket of a running one. If it was `swarmlab attach`, start that again"
         )
 
 
