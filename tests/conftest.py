@@ -7,7 +7,6 @@ import re
 import signal
 import sys
 from collections.abc import Generator, Iterator
-from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -49,7 +48,8 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
-        import_module("swarmlab.edges.loop_driver").freeze_gc()
+        gc.freeze()
+        gc.set_threshold(100_000, 10, 10)  # as in a command
         gc.enable()
 
 

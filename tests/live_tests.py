@@ -66,9 +66,13 @@ PREFIXES = (
     # Another Python, with another hash seed, for pytest or for the wheel.
     "cli/laboratory/test_cli_examples.py::test_the_wheel_",
     "cli/laboratory/test_cli_plugin.py::test_the_tests_of_",
+    "experiment/test_simulate.py::test_log_does_not_depend_on_the_hash_seed",
+    "manager/orchestrator/test_orchestrator_properties.py::test_the_same_history_gives_the_same_decisions_",
+    "plugin/test_limits_and_gangs.py::test_shipped_plugins_do_not_depend_on_the_hash_seed",
     "sim/test_random_manager_faults.py::test_a_seed_writes_the_same_log_under_any_hash_seed",
     "sim/test_scenarios.py::test_decision_log_is_the_same_under_any_hash_seed",
     "strategies/optimal/test_optimal.py::test_the_same_bytes_in_every_process",
+    "strategies/rebalance/test_rebalance_plans.py::test_the_hash_seed_decides_nothing",
     "test_searches.py::test_a_seed_that_failed_runs_always",
     "testing/test_conformance.py::test_no_shipped_strategy_depends_on_the_hash_seed",
     # The compiler numba, and long runs of the solver.
@@ -86,6 +90,13 @@ PREFIXES = (
 )
 #: The story in which a node returns stays in `make test`.
 KEPT = "integration/test_founding_story.py::test_rejoin_on_processes"
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """In `make test`, do not import the files that have only live tests."""
+    name = str(collection_path).removeprefix(f"{Path(__file__).parent}/") + "/" * collection_path.is_dir()
+    is_live = name.startswith(PREFIXES) and not KEPT.startswith(name)
+    return True if is_live and config.option.markexpr == "not live and not long" else None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -74,6 +74,7 @@ def template(text: str, _: Path) -> object:
         (template, f"{'{{if 1}}' * DEEP}{'{{end}}' * DEEP}", "nested too deeply"),
         (template, f"{{{{1{' | print' * 2000}}}}}", "nested too deeply"),
     ],
+    ids=lambda value: value[:30] if isinstance(value, str) else None,
 )
 def test_endless_nesting_is_refused(
     read: Callable[[str, Path], object], text: str, message: str, tmp_path: Path

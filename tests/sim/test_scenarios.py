@@ -17,8 +17,8 @@ FILES = sorted(FOLDER.glob("*.yml"))
 STRATEGIES = {path: load_scenario(path).strategies for path in FILES}
 CASES = [(path, strategy) for path in FILES for strategy in STRATEGIES[path]]
 SEEDS = (1, 8123)
-#: The first strategy of a short scenario runs with both seeds. The two longest ones are not repeated with another hash
-#: seed.
+#: The first strategy of a short scenario runs with both seeds. The two longest ones are left to `make long`, and are
+#: not repeated with another hash seed.
 LONG = ("leader-killed-50-times", "leader-forgets-nothing")
 ONCE = (*LONG, "managers-restart", "managers-come-and-go", "leader-cut-off", "many-small-services")
 SHORT = [path for path in FILES if path.stem not in LONG]
@@ -56,7 +56,9 @@ def _log(folder: Path, path: Path, strategy: str, seed: int) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("path", "strategy", "seed"), RUNS, ids=[f"{path.stem}-{strategy}-{seed}" for path, strategy, seed in RUNS]
+    ("path", "strategy", "seed"),
+    [pytest.param(*run, marks=() if run[0] in SHORT else pytest.mark.long) for run in RUNS],
+    ids=[f"{path.stem}-{strategy}-{seed}" for path, strategy, seed in RUNS],
 )
 def test_expectations_of_a_scenario_hold(path: Path, strategy: str, seed: int, logs: Path) -> None:
     """The run also checks the invariants at each commit, and at the end the metrics."""
