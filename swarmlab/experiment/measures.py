@@ -227,6 +227,11 @@ def find_metric(name: str, metrics: Iterable[str]) -> str:
     known = sorted(metrics)
     if name in known:
         return name
+    if name == "broken_affinity":
+        raise api.InvalidSpec(
+            "metric 'broken_affinity': an arm has no weighted terms, wanted: such terms in all arms. To judge a plugin "
+            "that adds terms, give it the hook swarmlab_measure, which then measures all arms"
+        )
     without = [metric for metric in known if _without_units(metric) == name]
     if len(without) != 1:
         near = get_close_matches(name, known, n=3)

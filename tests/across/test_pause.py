@@ -36,7 +36,7 @@ def run(cluster, words="pause --wait", **changes):
 
 def test_it_returns_after_the_move_under_way_and_no_other_begins(moving):
     done = run(moving)
-    assert (done.code, done.err) == (Exit.OK, "waiting for the end of plan 1\n")
+    assert (done.code, done.err) == (Exit.OK, "paused; waiting for the end of plan 1\n")
     assert "1 of 2 moves made, 1 left" in moving.type("rebalance status")
     assert run(moving).err == ""
 

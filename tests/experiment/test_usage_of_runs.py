@@ -9,6 +9,8 @@ import pytest
 from command_line import run_command
 
 from swarmlab import api
+from swarmlab.api import InvalidSpec
+from swarmlab.experiment.measures import find_metric
 from swarmlab.laboratory import run_workload
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
@@ -217,3 +219,8 @@ def test_a_plugin_with_samples_repeats_only_plans_that_read_them(call, plans):
         "@hookimpl\ndef swarmlab_metrics(): return {'late': sum(at - times[0] > 28 * MINUTE for at in times)}"
     )
     assert run("services:count=1,replicas=2,cpu=1", plugins=[file])["late"] == plans
+
+
+def test_terms_that_one_arm_lacks_need_a_measure():
+    with pytest.raises(InvalidSpec, match=r"wanted: such terms in all arms.* swarmlab_measure"):
+        find_metric("broken_affinity", ["moves"])

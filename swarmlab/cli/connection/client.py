@@ -51,12 +51,8 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
         options.attaches_itself = path != usual
         from swarmlab.edges.grpc.client import Client
 
-        client = Client(path)
         try:
-            await stack.enter_async_context(client)
-        except api.StateError as error:
-            raise Unreachable(f"{error}; start a cluster with 'swarmlab', or name its socket with --socket") from error
-        try:
+            client = await stack.enter_async_context(Client(path))
             if find_instead(options.words):
                 refuse_on_kubernetes(options.words, await client.status())
             yield client

@@ -235,7 +235,8 @@ async def _wait_until_idle(client: Client) -> api.RebalanceStatus:
     """Return the status of the paused rebalancer once nothing is under way."""
     with closing(ProgressLine(quiet=False)) as progress:
         while (found := await client.rebalance_status()).paused and found.moving:
-            progress.update(f"waiting for the end of {f'plan {found.under_way}' if found.under_way else 'a repair'}")
+            what = f"plan {found.under_way}" if found.under_way else "the clean-up after a move"
+            progress.update(f"paused; waiting for the end of {what}")
             await asyncio.sleep(_PERIOD)
     if not found.paused:
         raise CommandError("--wait: the rebalancer was resumed meanwhile, so moves may be under way")
