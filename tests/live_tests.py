@@ -1,4 +1,4 @@
-"""Gives the marker `live` to the slow tests that start real programs. `make test` leaves them to `make live`."""
+"""Gives the marker `live` to the slow tests, most of which start real programs. `make live` runs them."""
 
 from pathlib import Path
 
@@ -43,6 +43,7 @@ PREFIXES = (
     "cli/laboratory/test_cli_ab.py::test_a_strategy_that_packs_is_worse_by_balance",
     "cli/laboratory/test_cli_mistakes.py",
     "cli/laboratory/test_cli_plugin.py::test_what_is_checked_is_reported",
+    "cli/laboratory/test_ending_signals.py",
     "cli/output/test_cli_ascii_output.py",
     "cli/output/test_cli_terminal.py",
     "cli/service/test_cli_service_health.py::test_a_real_crash_loop_is_an_error",
@@ -75,6 +76,26 @@ PREFIXES = (
     "strategies/rebalance/test_rebalance_plans.py::test_the_hash_seed_decides_nothing",
     "test_searches.py::test_a_seed_that_failed_runs_always",
     "testing/test_conformance.py::test_no_shipped_strategy_depends_on_the_hash_seed",
+    # Tests of the searches themselves: many seeds, until one finds a planted fault.
+    "attached_kubernetes/test_harm_search.py::test_the_search_finds_",
+    "attached_swarm/test_modelled_scenarios.py::test_a_pause_that_does_not_wait_",
+    "attached_swarm/test_modelled_scenarios.py::test_without_a_rule_",
+    "attached_swarm/test_small_swarms.py::test_without_a_rule_",
+    "manager/rebalancer/test_rebalancer_properties.py::test_the_watch_sees_",
+    "sim/test_random_operations.py::test_the_search_finds_",
+    # Whole comparisons, and simulations of days.
+    "cli/laboratory/test_cli_ab.py::test_moves_that_balance_",
+    "cli/laboratory/test_cli_ab.py::test_recorded_tasks_give_no_interval",
+    "experiment/ab/test_dishonest_policies.py::test_no_metric_and_no_gate_",
+    "experiment/ab/test_site_replay.py",
+    "experiment/test_long_queues.py::test_schedules_are_equal_",
+    "experiment/test_moves_of_runs.py::test_the_default_workload_",
+    "experiment/test_usage_of_runs.py::test_a_measure_judges_both_arms",
+    "experiment/test_usage_of_runs.py::test_less_overload_is_better_",
+    "manager/rebalancer/test_proposers.py::test_old_tasks_move_each_day",
+    "strategies/rebalance/test_rebalance_churn.py",
+    "strategies/slurm/test_slurm_recordings.py::test_a_full_table_",
+    "strategies/slurm/test_slurm_recordings.py::test_waits_are_about_",
     # The compiler numba, and long runs of the solver.
     "cli/laboratory/test_cli_roadef.py",
     "reproduce/roadef/",

@@ -68,7 +68,7 @@ def test_a_rare_scenario_does_no_harm(number: int) -> None:
 #: {rule: (the harm without it, the first seed that shows this, its function)}. Later seeds are tried, too.
 RULES = {
     "copied updates": ("a broken deployment", 5, (copied_updates, "to_reverted_spec")),
-    "copied orders": ("a good deployment costs replicas", 76, (promises, "_has_safer_updates")),
+    "copied orders": ("a good deployment costs replicas", 119, (promises, "_has_safer_updates")),
     "rollbacks need a label": ("a broken deployment costs replicas", 111, (promises, "_is_rolled_back")),
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
     "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),

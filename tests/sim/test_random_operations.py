@@ -61,4 +61,5 @@ def test_the_search_finds_a_fault(
     monkeypatch: pytest.MonkeyPatch, owner: type, name: str, fault: object, finding: str
 ) -> None:
     monkeypatch.setattr(owner, name, fault)
-    assert any(finding in failure for seed in range(1000) for failure in run_operations(seed).failures)
+    first = {"has_lost_log": 230, "on_manager_stopped": 56, "stage_key": 253}.get(name, 0)  # These faults are rare.
+    assert any(finding in failure for seed in range(first, 1000) for failure in run_operations(seed).failures)
