@@ -125,12 +125,12 @@ class AdminClient:
         )
 
     def set_ready(self, node: str, is_ready: bool) -> None:
-        """Set a node's condition Ready, and the taint that the node lifecycle controller would set."""
+        """Set a node's condition Ready, and then the taint that the node lifecycle controller would set."""
         key = "node.kubernetes.io/not-ready"
         taints = [taint for taint in self.get("nodes", node)["spec"].get("taints", ()) if taint["key"] != key]
         taints += [] if is_ready else [{"key": key, "effect": "NoSchedule"}]
-        self.patch("nodes", node, {"spec": {"taints": taints}})
         self.patch("nodes/status", node, {"status": {"conditions": [{"type": "Ready", "status": str(is_ready)}]}})
+        self.patch("nodes", node, {"spec": {"taints": taints}})
 
     def list(self, resource: str, namespace: str = "", **query: object) -> list[dict]:
         """Return the objects of all namespaces, or of one. `query` may have a `labelSelector`."""
