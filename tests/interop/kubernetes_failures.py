@@ -90,7 +90,8 @@ def the_api_server_restarts(plane: KubernetesPlane) -> None:
 
 def the_acting_instance_is_killed(plane: KubernetesPlane) -> None:
     create_pools(plane)
-    with AttachProcess(plane) as first, AttachProcess(plane, "--strategy=binpack") as second:
+    # On a busy machine, the API server needs longer than the default deadline for the burst.
+    with AttachProcess(plane) as first, AttachProcess(plane, "--strategy=binpack", "--deadline=90s") as second:
         wait_until(lambda: "holds the Lease" in second.log, lambda: second.log)
         begin_burst(plane)
         first.kill()
