@@ -62,6 +62,12 @@ async def test_each_version_leads_the_other(tmp_path: Path) -> None:
                     await follow(fleet, manager, last, writes)
                 await writes.until_acknowledged(10)
                 await untouched(fleet, marker, tasks, pids)
+            # The earlier release has left a node's `network`, which it does not know, out of its snapshots.
+            # Nodes report it to each new leader, so no decision lacks it.
+            await make_leader(fleet, last, writes)
+            for member in fleet.members.values():
+                await fleet.until(member.has_session, f"{member.name} has a session with {last.name}")
+            await untouched(fleet, marker, tasks, pids)
         async with fleet.client() as client:
             assert await writes.lost(client) == []
         await fleet.states_agree()
