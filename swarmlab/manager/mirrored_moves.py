@@ -45,7 +45,8 @@ def repeat_settings(before: Snapshot, after: Snapshot, target: Snapshot) -> Iter
     was, now, own = load_state(before), load_state(after), load_state(target)
     wanted = replace(own, settings=now.settings, paused=now.paused)
     if was.blocking_reason and not now.blocking_reason:
-        wanted = replace(wanted, halted="", failed_plans=0)
+        is_mere_pause = not was.halted and not own.halted
+        wanted = replace(wanted, halted="", failed_plans=own.failed_plans if is_mere_pause else 0)
     if forgotten := [failure for failure in was.failures if failure not in now.failures]:
         wanted = replace(wanted, failures=tuple(failure for failure in own.failures if failure not in forgotten))
     if wanted != own:

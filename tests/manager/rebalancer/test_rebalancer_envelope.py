@@ -29,6 +29,7 @@ from swarmlab.api import (
     UpdateConfig,
     UpdateOrder,
 )
+from swarmlab.manager.mirrored_moves import repeat_settings
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, configure, load_state, pause, resume
 from swarmlab.manager.rebalancer.state import state_changes
 from swarmlab.plugin import Host, Move, Moves, Strategy, Trigger
@@ -245,8 +246,12 @@ def test_stop_first_moves_of_a_service_begin_one_at_a_time() -> None:
 def test_a_mere_pause_keeps_the_count_of_failed_plans(harness: RebalancerHarness, halted: str, count: int) -> None:
     harness.commit(state_changes(harness.view, lambda state: replace(state, halted=halted, failed_plans=2)))
     harness.commit(pause(harness.view, "deployment")[0])
+    paused = harness.view
     harness.commit(resume(harness.view)[0])
     assert load_state(harness.view).failed_plans == count
+    # A shadow or a replay repeats the operator's commands.
+    [action] = repeat_settings(paused, harness.view, paused)
+    assert action.object.payload == harness.view.get(type(action.object), action.object.id).payload
 
 
 def test_a_pause_cancels_waiting_moves_and_outlives_the_leader(harness: RebalancerHarness) -> None:
