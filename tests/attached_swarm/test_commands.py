@@ -3,6 +3,7 @@
 import asyncio
 import os
 import stat
+from argparse import Namespace
 from pathlib import Path
 
 import msgspec
@@ -11,19 +12,26 @@ from attached_swarm.fake_engine import Answers, engine, model_engine
 from attached_swarm.swarmkit_model import SwarmKitModel
 from command_line import SWARMLAB
 
+from swarmlab.cli.connection import paths
+from swarmlab.cli.diagnosis.doctor import doctor
+
 RECORDED = Path(__file__).parents[1] / "docker_json"
 
 
-async def run(folder: Path, address: str, *words: str) -> tuple[int | None, str, str]:
-    """Run `swarmlab WORDS` as a new user whose `docker` command uses this address."""
+async def start(folder: Path, address: str, *words: str) -> asyncio.subprocess.Process:
+    """Start `swarmlab WORDS` as a new user whose `docker` command uses this address."""
     environment = {key: value for key, value in os.environ.items() if key not in ("SWARMLAB_SOCKET", "XDG_RUNTIME_DIR")}
-    process = await asyncio.create_subprocess_exec(
+    return await asyncio.create_subprocess_exec(
         *SWARMLAB,
         *words,
         env={**environment, "HOME": str(folder), "XDG_STATE_HOME": str(folder), "DOCKER_HOST": address},
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
+
+
+async def run(folder: Path, address: str, *words: str) -> tuple[int | None, str, str]:
+    process = await start(folder, address, *words)
     out, err = await process.communicate()
     return process.returncode, out.decode(), err.decode()
 
@@ -50,17 +58,63 @@ async def test_doctor_says_what_docker_does_not_show(tmp_path: Path) -> None:
     assert "Docker does not show those of nodes" in out
 
 
-async def test_only_doctor_passes_the_socket_of_a_killed_process(tmp_path: Path) -> None:
-    socket = tmp_path / ".swarmlab/run/control.sock"
-    socket.parent.mkdir(mode=0o700, parents=True)
-    os.mknod(socket, stat.S_IFSOCK | 0o600)
+def leave_socket(path: Path) -> None:
+    """Create a socket as a killed process leaves it."""
+    path.parent.mkdir(mode=0o700, parents=True)
+    os.mknod(path, stat.S_IFSOCK | 0o600)
+
+
+async def test_doctor_cleans_up_after_a_killed_attach_and_still_reports_its_end(tmp_path: Path) -> None:
+    leave_socket(tmp_path / ".swarmlab/run/control.sock")
     swarm = SwarmKitModel("a", "b")
     swarm.node_specs["a"] |= {"Availability": "pause", "Labels": {"swarmlab.move.source": "site.1.paused"}}
     async with model_engine(tmp_path, swarm) as address:
         assert (await run(tmp_path, address, "rebalance", "apply"))[0] == 6
-        await run(tmp_path, address, "doctor")
-    assert swarm.node_specs["a"]["Availability"] == "active"
-    assert "the process that created it has ended" in (await run(tmp_path, address, "doctor"))[1]
+        code, out, _ = await run(tmp_path, address, "doctor", "-o", "json")
+    ended, *of_swarm = msgspec.json.decode(out)
+    assert (code, swarm.node_specs["a"]["Availability"]) == (1, "active")
+    assert "the process that created it has ended" in ended["text"]
+    assert "nodes" in {finding["check"] for finding in of_swarm}
+
+
+async def test_doctor_says_why_it_cannot_clean_up_after_a_killed_attach(tmp_path: Path) -> None:
+    leave_socket(tmp_path / ".swarmlab/run/control.sock")
+    no_leader = (500, {"message": "rpc error: code = Unknown desc = The swarm does not have a leader."})
+    async with engine(tmp_path, swarm=no_leader, nodes=no_leader) as address:
+        code, out, _ = await run(tmp_path, address, "doctor", "-o", "json")
+    [finding] = msgspec.json.decode(out)
+    assert code == 1
+    assert "the process that created it has ended" in finding["text"]
+    assert "does not have a leader" in finding["text"]
+    assert "start Docker on the managers" in finding["remedy"]
+
+
+async def test_doctor_examines_no_swarm_in_place_of_a_killed_node_process(tmp_path: Path, monkeypatch, capsys) -> None:
+    """It runs in this process, since no variable moves the state directory of root."""
+    leave_socket(tmp_path / "node" / paths.DAEMON_SOCKET)
+    monkeypatch.setattr(paths, "state_directory", lambda: tmp_path / "node")
+    monkeypatch.setattr(paths, "runtime_directory", lambda: tmp_path / "run")
+    monkeypatch.delenv("SWARMLAB_SOCKET", raising=False)
+    async with engine(tmp_path, **recorded("28.5.2")) as address:
+        monkeypatch.setenv("DOCKER_HOST", address)
+        assert await doctor(Namespace(words="doctor", socket=None, quiet=False, output="json")) == 1
+    [finding] = msgspec.json.decode(capsys.readouterr().out)
+    assert "the process that created it has ended" in finding["text"]
+
+
+async def test_attach_says_at_its_start_that_a_stored_pause_holds(tmp_path: Path) -> None:
+    words = ("attach", "--auto", "--state-dir", str(tmp_path / "state"), "--metrics", "off")
+    async with model_engine(tmp_path, SwarmKitModel("a", "b")) as address:
+        for wanted, command in (("tasks move by themselves", "pause"), ("the rebalancer is paused", "resume")):
+            process = await start(tmp_path, address, *words)
+            try:
+                await process.stdout.readuntil(b"attached to")
+                await process.stdout.readline()
+                assert wanted in (await process.stdout.readline()).decode()
+                assert (await run(tmp_path, address, "rebalance", command))[0] == 0
+            finally:
+                process.terminate()
+                await process.communicate()
 
 
 async def test_commands_that_change_objects_name_the_docker_command(tmp_path: Path) -> None:

@@ -58,8 +58,9 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
         _say(f"attached to {swarm.description}, socket {config.socket}")
         if swarm.swarmkit is not None:
             _say(f"tasks are followed at SwarmKit's control socket {swarm.swarmkit.path}")
-        _say(f"tasks move {_when_moves(options)}")
-        if count := len(swarm.core.rebalance_status().unknown_images):
+        status = swarm.core.rebalance_status()
+        _say(_describe_moves("task", status, options))
+        if count := len(status.unknown_images):
             images = "the manager does not have their images; 'swarmlab doctor' names them"
             _say(f"{count_text(count, 'service')} will not move: {images}")
         yield swarm
@@ -87,8 +88,7 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
             _say(f"strategy {cluster.registry.initial.name} places {pods}")
             if cause := cluster.why_not_spread:
                 _say(f"{cause} gives up the default spreading of Kubernetes: all replicas may share a zone, or a node")
-            conflict = cluster.core.rebalance_status().conflict
-            _say(f"no pod is moved: {conflict}" if conflict else f"pods move {_when_moves(options)}")
+            _say(_describe_moves("pod", cluster.core.rebalance_status(), options))
             for text in _limits(cluster.status, config.queue):
                 _say(text)
         else:
@@ -115,10 +115,16 @@ def server_directory(server: str) -> Path:
     return state_directory() / "kubernetes" / f"{name}-{crc32(server.encode()):08x}"
 
 
-def _when_moves(options: argparse.Namespace) -> str:
+def _describe_moves(noun: str, status: api.RebalanceStatus, options: argparse.Namespace) -> str:
+    """Say when tasks or pods move. A pause or a halt may be left from the last process."""
+    if status.conflict:
+        return f"no {noun} is moved: {status.conflict}"
+    if reason := status.paused or status.halted:
+        state = "paused" if status.paused else "halted"
+        return f"no {noun} is moved: the rebalancer is {state}: {reason}; 'swarmlab rebalance resume' ends that"
     if options.trial:
-        return "on 'swarmlab rebalance apply'; this trial logs the moves that --auto would make"
-    return "by themselves" if options.auto else "on 'swarmlab rebalance apply'"
+        return f"{noun}s move on 'swarmlab rebalance apply'; this trial logs the moves that --auto would make"
+    return f"{noun}s move by themselves" if options.auto else f"{noun}s move on 'swarmlab rebalance apply'"
 
 
 def _settings(options: argparse.Namespace) -> dict[str, str]:

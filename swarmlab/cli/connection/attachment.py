@@ -16,18 +16,17 @@ from swarmlab.cli.parser import labels
 
 
 @asynccontextmanager
-async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIterator[Path]:
+async def attached_socket(options: argparse.Namespace, nothing: str) -> AsyncIterator[Path]:
     """Yield the control socket of the swarm that the 'docker' command manages, as long as the command runs.
 
     Args:
         options: Those of the command. One that may wait for moves does: it makes them itself.
-        missing: The control socket at which no cluster runs.
+        nothing: Says at which control socket no cluster runs. The errors begin with it.
 
     Raises:
         Unreachable: There is no such swarm, or the user has named a socket.
         CommandError: The command has succeeded, but the end of a killed move has stopped another task.
     """
-    nothing = f"no cluster runs at {missing}; start one with 'swarmlab', or name its socket with --socket"
     if options.socket:
         raise Unreachable(nothing)
     if os.environ.get("SWARMLAB_SOCKET"):

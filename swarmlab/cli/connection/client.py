@@ -2,8 +2,7 @@
 
 import argparse
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from pathlib import Path
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from swarmlab import api
@@ -42,12 +41,8 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
 
             path = await stack.enter_async_context(kubernetes_socket(options, path))
         elif not path.exists():
-            path = await stack.enter_async_context(attached_socket(options, path))
-        elif options.words == "doctor" and _is_left_behind(path):
-            # A killed `attach` leaves its socket, and perhaps a move to clean up. Other commands may be meant for a
-            # killed cluster of swarmlab, so they fail. Without a swarm, the client below reports the dead socket.
-            with suppress(Unreachable):
-                path = await stack.enter_async_context(attached_socket(options, path))
+            nothing = f"no cluster runs at {path}; start one with 'swarmlab', or name its socket with --socket"
+            path = await stack.enter_async_context(attached_socket(options, nothing))
         options.attaches_itself = path != usual
         from swarmlab.edges.grpc.client import Client
 
@@ -58,16 +53,6 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
             yield client
         except api.StateError as error:
             raise Unreachable(str(error)) from error
-
-
-def _is_left_behind(path: Path) -> bool:
-    """Return whether the path is the socket of a process that has ended."""
-    from swarmlab.edges.grpc.sockets import is_alive
-
-    try:
-        return not is_alive(path)
-    except api.StateError:
-        return False  # the client reports what is wrong with the path
 
 
 def is_kube(options: argparse.Namespace) -> bool:

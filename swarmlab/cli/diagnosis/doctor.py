@@ -12,9 +12,10 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.kube_flag import with_kube_flag
-from swarmlab.cli.connection.paths import socket_path
+from swarmlab.cli.connection.paths import DAEMON_SOCKET, socket_path
 from swarmlab.cli.diagnosis.docker_remedies import find_quorum_remedy, find_update_notes, with_docker_commands
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
 from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
@@ -41,16 +42,42 @@ async def doctor(options: argparse.Namespace) -> int:
         async with connect(options) as client:
             findings = await _collect_findings(client, socket_path(options.socket))
     except Unreachable as error:
-        remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
-        remedy = find_quorum_remedy(str(error)) or remedy
-        if is_kube(options):
-            remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
-        findings = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
+        findings = await _examine_without_process(options, str(error))
     if is_kube(options):
         findings = [replace(one, remedy=with_kube_flag(one.remedy, options.kube)) for one in findings]
     shown = [one for one in findings if one.level is not Level.OK] if options.quiet else findings
     show(shown, _COLUMNS, output=options.output, name=lambda one: one.check)
     return Exit.ERROR if any(one.level is Level.ERROR for one in findings) else Exit.OK
+
+
+async def _examine_without_process(options: argparse.Namespace, error: str) -> list[Finding]:
+    """Report that no cluster answers. After a killed `attach`, also examine its swarm, which cleans up a move."""
+    remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
+    of_swarm: list[Finding] = []
+    if is_kube(options):
+        remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
+    elif _may_be_left_by_attach(options):
+        from swarmlab.edges.grpc.client import Client
+
+        try:
+            async with attached_socket(options, error) as path, Client(path) as client:
+                of_swarm = await _collect_findings(client, socket_path(options.socket))
+            remedy = "start that process again; the other findings are about the Docker Swarm"
+        except (Unreachable, api.StateError) as cause:
+            error = str(cause)
+    remedy = find_quorum_remedy(error) or remedy
+    return [Finding(check="cluster", level=Level.ERROR, text=error, remedy=remedy), *of_swarm]
+
+
+def _may_be_left_by_attach(options: argparse.Namespace) -> bool:
+    """Return whether the control socket is that of a process that has ended, and not of a node process."""
+    from swarmlab.edges.grpc.sockets import is_alive
+
+    path = socket_path(options.socket)
+    try:
+        return path.name != DAEMON_SOCKET and path.exists() and not is_alive(path)
+    except api.StateError:
+        return False  # The client has reported what is wrong with the path.
 
 
 async def _collect_findings(client: Client, control: Path) -> list[Finding]:
