@@ -153,8 +153,10 @@ class AutomaticPlans:
         state = self._term.state
         self._triggers.arrivals.settings = state.settings
         is_resumed = bool(before.blocking_reason) and not state.blocking_reason
-        if is_resumed:
+        if is_resumed and before.halted:
             self._oscillation = OscillationDetector()
+        elif is_resumed:
+            self._oscillation.end_chain()  # A pause for each deployment must not prevent the halt.
         elif len(state.failures) < len(before.failures):
             yield from self.plan_again(now)
         if before.settings != state.settings:

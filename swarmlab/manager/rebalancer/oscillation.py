@@ -41,9 +41,10 @@ class OscillationDetector:
     def __init__(self) -> None:
         #: {slot: its moves in a row that have only waited for a guard}; one within a chain counts `BUSY_FACTOR` times.
         self._restless: Counter[tuple[api.ServiceId, int]] = Counter()
-        self._end_chain()
+        self.end_chain()
 
-    def _end_chain(self) -> None:
+    def end_chain(self) -> None:
+        """Compare no later plan with an earlier one. The count of sign 3 goes on."""
         #: What moves do not change, and the placement after the last plan; None before the first move.
         self._expected: tuple[object, _Counts] | None = None
         #: All moves of the chain as a change of its first placement, after each plan.
@@ -61,11 +62,11 @@ class OscillationDetector:
         `is_timed`: the plan depends on the time or on measured usage.
         """
         if context.trigger.kind not in ("drift", "schedule") or not (plan.moves or plan.refused or plan.next_movable):
-            self._end_chain()
+            self.end_chain()
         if plan.moves or (plan.refused and self._expected):
             found = _read_cluster(context.snapshot)
             if found != self._expected:
-                self._end_chain()
+                self.end_chain()
             self._expected = found
         self._is_timed |= is_timed or context.trigger.kind == "schedule"
         sign = "" if self._is_timed else self._find_repetition(plan, context.state.settings.halt_after)
@@ -77,7 +78,7 @@ class OscillationDetector:
         """Add the moves as they were made. A plan that did not succeed, or that others requested, ends the chain."""
         is_own = execution.record.trigger not in ("manual", "room")
         if self._expected is None or not is_own or execution.count(MOVED) < len(execution.moves):
-            self._end_chain()
+            self.end_chain()
             for move in execution.moves:
                 del self._restless[move.service, move.slot]
             return

@@ -203,8 +203,11 @@ class Rebalancer:
         """Load the state from the store, where an operator may have changed it."""
         before = self.term.state
         state = self.term.state = load_state(self.term.view)
+        if state.halted and not before.halted:
+            yield Record("rebalance-halted", {"reason": state.halted})
+        if state.paused and not before.paused:
+            yield Record("rebalance-paused", {"reason": state.paused})
         if state.blocking_reason and not before.blocking_reason:
-            yield Record("rebalance-paused" if state.paused else "rebalance-halted", {"reason": state.blocking_reason})
             why = f"{'paused' if state.paused else 'halted'}: {state.blocking_reason}"
             yield from self._run_executor(self.term.executor.stop(why), now)
         elif before.blocking_reason and not state.blocking_reason:

@@ -7,6 +7,7 @@ import pytest
 from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
+from swarmlab.manager.rebalancer import pause, resume
 from swarmlab.plugin import Host, Move, Moves, Refusals, Strategy, hookimpl
 
 
@@ -60,10 +61,15 @@ def test_moves_back_and_forth_halt(propose, every, nodes, guard):
     assert cluster.moves <= 3 * 7
 
 
-def test_moves_back_and_forth_halt_in_a_busy_cluster():
+@pytest.mark.parametrize("pauses", [False, True])
+def test_moves_back_and_forth_halt_in_a_busy_cluster(pauses):
     cluster = cluster_with(rotate, nodes=3)
     for number in range(60):
+        if is_paused := pauses and not cluster.state.halted:
+            cluster.request_with_retry(lambda view, *_: pause(view, "deployment"))
         cluster.deploy("other", replicas=number % 7, labels={"swarmlab.rebalance": "never"})
+        if is_paused:
+            cluster.request_with_retry(lambda view, *_: resume(view))
         cluster.wait(7)
     assert cluster.state.halted.startswith("oscillation: p0 moves web.")
 

@@ -254,6 +254,17 @@ def test_a_mere_pause_keeps_the_count_of_failed_plans(harness: RebalancerHarness
     assert action.object.payload == harness.view.get(type(action.object), action.object.id).payload
 
 
+@pytest.mark.parametrize("is_paused_first", [True, False])
+def test_a_pause_and_a_halt_are_both_reported(harness: RebalancerHarness, is_paused_first: bool) -> None:
+    steps = [
+        ("rebalance-paused", "deployment", lambda: pause(harness.view, "deployment")[0]),
+        ("rebalance-halted", "harm", lambda: state_changes(harness.view, lambda state: replace(state, halted="harm"))),
+    ]
+    for name, reason, changes in steps if is_paused_first else reversed(steps):
+        harness.commit(changes())
+        assert harness.records[-1] == (name, {"reason": reason})
+
+
 def test_a_pause_cancels_waiting_moves_and_outlives_the_leader(harness: RebalancerHarness) -> None:
     setting(harness, arrivals="1")
     answers(harness, move("web1"), move("web2"))
