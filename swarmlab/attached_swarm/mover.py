@@ -398,7 +398,7 @@ class SwarmMover:
         self, moving: ServiceMove, reading: ServiceReading, now: api.Instant
     ) -> Iterator[Step | Effect]:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
-        step = moving.repair.remove_remains(reading, now)
+        step = moving.repair.remove_remains(self._view, reading, now)
         if isinstance(step, Wait):
             yield from report_refusal(moving, _UPDATING)
         elif self._marks.written & find_move_nodes(reading.previous_spec, reading):

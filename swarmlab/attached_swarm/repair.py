@@ -33,8 +33,10 @@ class SpecRepair(Struct):
     has_written: bool = False
     #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
     has_restored: bool = False
-    #: The spec for rollbacks has to stay temporary until the owner ends a paused update.
+    #: The spec for rollbacks has to stay temporary until the owner ends an update that is paused or takes long.
     awaits_owner: bool = False
+    #: Since when an unfinished update keeps the spec for rollbacks from being replaced.
+    blocked_since: api.Instant | None = None
     #: Since when the first task of an update that has copied the temporary spec runs.
     updated_since: api.Instant | None = None
     repetition: UpdateRepetition = field(default_factory=UpdateRepetition)
@@ -74,11 +76,11 @@ class SpecRepair(Struct):
             return None
         # The new task of the move may still start. It gets as long as it would without the update.
         is_stuck = now > api.after(ended_at, MOVE_TIMEOUT)
-        first, owners = copied_updates.find_first_updated(reading), view.service(reading.id)
+        first, monitor = copied_updates.find_first_updated(reading), _find_monitor(view, reading)
         self.updated_since = (self.updated_since or now) if first is not None and is_running(first) else None
-        if first is not None and owners is not None:
-            monitor = api.update_config(owners.spec).monitor or api.Duration(0)
-            if is_stuck or (self.updated_since is not None and now >= api.after(self.updated_since, monitor)):
+        if first is not None and monitor is not None:
+            has_lasted = self.updated_since is not None and now >= api.after(self.updated_since, monitor)
+            if is_stuck or has_lasted:
                 return None
         if first is not None or not (is_stuck or reading.with_spec(reverted).is_safe_to_restore):
             return Wait(now)
@@ -105,10 +107,15 @@ class SpecRepair(Struct):
             return SpecWrite(due) if self.repetition.follow_due(reading, now) else Wait(now)
         return None
 
-    def remove_remains(self, reading: ServiceReading, now: api.Instant) -> SpecWrite | Wait:
+    def remove_remains(self, view: Snapshot, reading: ServiceReading, now: api.Instant) -> SpecWrite | Wait:
         """Replace the temporary spec for rollbacks, or wait for the end of an update."""
         spec = reading.spec if _is_restore_paused(reading, is_own=self.has_restored) else find_repair(reading)
-        self.awaits_owner = spec is None and reading.update_state in ("paused", "rollback_paused")
+        self.blocked_since = (self.blocked_since or now) if spec is None else None
+        # An update whose task finds no node is never paused, and never ends.
+        longest = api.Duration(UPDATE_TIMEOUT + (_find_monitor(view, reading) or 0))
+        self.awaits_owner = self.blocked_since is not None and (
+            reading.update_state in ("paused", "rollback_paused") or now > api.after(self.blocked_since, longest)
+        )
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed_during_move(reading) and reading.live and not any(map(is_running, reading.live))
         if spec is not None:
@@ -117,6 +124,12 @@ class SpecRepair(Struct):
             self.has_written = False  # That may last for ever, so the process does not wait for it.
         self.has_restored &= is_restored(reading) and reading.update_state == "updating"
         return Wait(now if self.has_written or self.has_restored else None)
+
+
+def _find_monitor(view: Snapshot, reading: ServiceReading) -> api.Duration | None:
+    """Return the `monitor` of the owner's updates; None if the view lacks the service."""
+    service = view.service(reading.id)
+    return None if service is None else api.update_config(service.spec).monitor or api.Duration(0)
 
 
 def _cancel_copied_update(reading: ServiceReading) -> SpecWrite | None:

@@ -93,6 +93,7 @@ class ServiceMove(Struct):
     def follow(self, attempt: MoveAttempt, reading: ServiceReading) -> None:
         """Enter `FOLLOWING`."""
         self.state, self.attempt = MoveState.FOLLOWING, attempt
+        self.repair.blocked_since, self.repair.awaits_owner = None, False
         self.tripwire.watch(attempt, reading)
 
     def return_to_waiting(self) -> None:

@@ -288,3 +288,42 @@ def test_a_paused_deployment_does_not_hold_up_the_one_that_mends_it(order: str) 
         attached.run(120)
         assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (is_left, False)
     assert set(_images(swarm)) == {"next"}
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_deployment_that_finds_no_node_does_not_hold_up_the_one_that_mends_it(order: str) -> None:
+    """Docker never pauses such an update. For a minute, it may still be one that ends."""
+    swarm = _create(0, order, "pause")
+    stack, attached = copy.deepcopy(_spec(swarm)), AttachedHarness(swarm, {"mode": "auto"})
+    while find_label(_spec(swarm)) is None:
+        attached.run(0.05)
+    attached.run(2)
+    stack["TaskTemplate"]["ContainerSpec"]["Image"] = "next"
+    for constraint, seconds, is_left, is_moving in (
+        ("==", 50, True, True),
+        ("", 70, True, False),
+        ("!=", 120, False, False),
+    ):
+        if constraint:
+            stack["TaskTemplate"]["Placement"] = {"Constraints": [f"node.labels.disk{constraint}ssd"]}
+            swarm.write("shop", swarm.services["shop"]["Version"]["Index"], copy.deepcopy(stack))
+        attached.run(seconds)
+        assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (is_left, is_moving)
+    assert _images(swarm) == ["next"] * 5
+
+
+def test_the_repair_after_a_rollback_of_a_hanging_deployment_counts_as_a_move() -> None:
+    swarm = _create(0, "stop-first", "pause")
+    stack, attached = copy.deepcopy(_spec(swarm)), AttachedHarness(swarm, {"mode": "auto"})
+    while find_label(_spec(swarm)) is None:
+        attached.run(0.05)
+    attached.run(2)
+    stack["TaskTemplate"]["Placement"] = {"Constraints": ["node.labels.disk==ssd"]}
+    swarm.write("shop", swarm.services["shop"]["Version"]["Index"], stack)
+    attached.run(100)
+    assert not attached.core.rebalance_status().moving
+    swarm.roll_back("shop")
+    while find_label(_spec(swarm)) is not None:
+        attached.run(0.05)
+    attached.run(1)
+    assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (True, True)
