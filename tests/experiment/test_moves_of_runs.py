@@ -46,6 +46,7 @@ until: 3m
             to = view.nodes.ids[(view.nodes.index(task.node_id) + 1) % 3]
             return Moves(moves=(Move(task.id, to, "on"),))
 """,
+    "stays.py": HOOK + " return next((Move(each.id, each.node_id, 'stay') for each in view.movable_tasks()), None)",
     "daily.py": HOOK
     + """
     for task in (task for service in view.services for task in view.movable_tasks(service, trigger)):
@@ -123,6 +124,10 @@ def test_the_first_sentence_of_each_report_names_halts_and_budgets():
     for text in (first, *(Path(name).read_text().replace("\\", "") for name in files)):
         assert "spread + restless was halted after" in text
         assert "used up the budget of 2 moves in 10m" in text
+
+
+def test_the_report_says_that_all_moves_were_refused():
+    assert "spread + stays moved no task. Its moves were refused." in output(f"{AB} --candidate-plugin ./stays.py")
 
 
 def test_arms_differ_in_who_moves():

@@ -147,8 +147,9 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     ]
     if any(arm.queue for arm in plan.arms):
         found += [f"{arm.name} ran without a queue; --queue gives all arms one." for arm in plan.arms if not arm.queue]
+    refused = {run.arm for run in report.runs if run.held_back.refused}
     found += [
-        f"{arm} moved no task. It may have proposed none. "
+        f"{arm} moved no task. {'Its moves were refused' if arm in refused else 'It may have proposed none'}. "
         "Only replicas of services can move, for example to a node that returns. "
         "The only replica of a service needs --set rebalancer.allow=one-replica."
         for arm in plan.rebalancing_arms

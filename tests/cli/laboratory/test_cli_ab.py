@@ -124,7 +124,7 @@ def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) ->
     main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
     assert re.search(r"It moves 2 tasks instead of 0.*\nmoves +0 +2 ", capsys.readouterr().out, re.DOTALL)
     main([*words, *WORKLOAD])
-    assert "rebalance moved no task." in capsys.readouterr().out
+    assert "rebalance moved no task. It may have proposed none." in capsys.readouterr().out
 
 
 def test_windows_of_a_trace_give_an_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
