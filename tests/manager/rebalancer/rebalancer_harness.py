@@ -37,7 +37,7 @@ from swarmlab.api import (
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
 from swarmlab.manager.moves import MOVE_FROM, MOVE_TO, MovesRequested, ReturnRequested, is_move
 from swarmlab.manager.orchestrator.move_tracker import MoveTracker
-from swarmlab.manager.rebalancer import Rebalancer
+from swarmlab.manager.rebalancer import Rebalancer, configure
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 
@@ -246,3 +246,48 @@ def all_on_one_node(replicas: int = 4, cpus: int = 0) -> list[StoreObject]:
     """Return a service with all tasks on the first of two nodes. The second one is DOWN."""
     web = service(replicas=replicas, cpus=cpus)
     return [node("n1"), node("n2", NodeState.DOWN), web, *(task(slot, "n1", web) for slot in range(1, replicas + 1))]
+
+
+def leading_harness(objects: list[object]) -> RebalancerHarness:
+    harness = RebalancerHarness()
+    harness.put(*objects)
+    harness.become_leader()
+    harness.wait(60)
+    harness.strategy.triggers.clear()
+    return harness
+
+
+def ready(harness: RebalancerHarness, name: str = "n2") -> None:
+    harness.state(name, NodeState.READY)
+    harness.wait(1)
+
+
+def answers(harness: RebalancerHarness, *moves: Move, before: float = 4.0) -> None:
+    harness.strategy.answers.append(Moves(moves=moves, imbalance_before=before))
+
+
+def setting(harness: RebalancerHarness, **given: str) -> None:
+    changes, _ = configure(harness.view, {key.replace("_", "-"): value for key, value in given.items()})
+    harness.commit(changes)
+
+
+def refusal_reasons(harness: RebalancerHarness) -> dict[str, str]:
+    """Return {task: reason} of the refused moves of the last plan."""
+    return {refusal["task"]: refusal["why"] for refusal in harness.plans()[-1]["refused"]}
+
+
+def results(harness: RebalancerHarness) -> list[tuple[str, str]]:
+    return [(fields["task"], fields["outcome"]) for name, fields in harness.records if name == "rebalance-move"]
+
+
+def with_service(**changes: object) -> list[object]:
+    web = service(replicas=4)
+    spec = web.spec
+    if "labels" in changes:
+        spec = replace(spec, annotations=Annotations("web", changes["labels"]))
+    if "mounts" in changes:
+        spec = replace(spec, task=replace(spec.task, container=replace(spec.task.container, mounts=changes["mounts"])))
+    if "update" in changes:
+        spec = replace(spec, update=changes["update"])
+    web = replace(web, spec=spec)
+    return [node("n1"), node("n2", NodeState.DOWN), web, *(task(slot, "n1", web) for slot in range(1, 5))]
