@@ -103,7 +103,7 @@ def limit_capacity(
         if (spare < group.count).any():
             room = cap_per_domain(room, spare, codes, group, table)
     for resolved in terms:
-        if not resolved.term.hard:
+        if not resolved.term.hard or resolved.owner != group.service:
             continue
         if resolved.choices and not preassigned:
             room = _by_rank(room, resolved, group, table)
