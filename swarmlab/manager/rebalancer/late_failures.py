@@ -49,7 +49,9 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
     last = {each.slot: each for each in made if each.slot not in finished}
     recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
     held = [each for each in recent if each.target == task.node_id and not has_new_spec(each, context.snapshot)]
-    return held if any(each.slot == task.slot for each in held) else []
+    # A node that returns may report the end of the slot's earlier task only after the move has begun.
+    since_move = (each for each in held if each.new_task == task.id or created_at(task) >= each.at)
+    return held if any(each.slot == task.slot for each in since_move) else []
 
 
 def has_new_spec(move: MoveRecord, view: Snapshot) -> bool:
