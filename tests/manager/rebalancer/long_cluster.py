@@ -33,15 +33,22 @@ class LongCluster(SimCluster):
     def join(self, name="", **fields):
         name = name or f"w{len(self.workers) + 1}"
         self.add_worker(name, NodeEntry(**fields).description(name))
+        if labels := fields.get("labels"):
+            node = self.view.node(self.worker(name).node_id)
+            self._change_spec(
+                lambda view: view.node(node.id), annotations=replace(node.spec.annotations, labels=labels)
+            )
         self.run_for(100 * api.MILLISECOND)
         return name
 
-    def stop(self, name):
-        """Cut the power, and wait until the node is down. For that, its last session has the usual heartbeat."""
+    def stop(self, *names):
+        """Cut the power, and wait until the nodes are down. For that, their last sessions have the usual heartbeat."""
         self._set_heartbeat(5 * api.SECOND)
-        self.network.break_connection(self.worker(name).node_id)
+        for name in names:
+            self.network.break_connection(self.worker(name).node_id)
         self.run_for(10 * api.SECOND)
-        self.kill_worker(name)
+        for name in names:
+            self.kill_worker(name)
         self.run_for(20 * api.SECOND)
         self._set_heartbeat(DAY)
 
