@@ -1,4 +1,4 @@
-"""Plugin `sleep`: simulated machines sleep after an idle time, and boot when a waiting task needs them."""
+"""Plugin `sleep`: simulated machines sleep after an idle time, and boot when a waiting task or a move needs them."""
 
 from swarmlab.plugin import SECOND, NodePower, Option, PowerPlan, hookimpl
 

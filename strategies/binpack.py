@@ -67,7 +67,7 @@ class BinPack(Strategy):
 
 
 def _sort_keys(group: Group, view: ClusterView) -> tuple[Ints | Counts | Floats, ...]:
-    return recent_failures(group, view), -view.scores(group), -view.nodes.tasks
+    return recent_failures(group, view), -view.scores(group), -view.nodes.guests
 
 
 def _pack(group: Group, view: ClusterView) -> Ints:

@@ -28,13 +28,14 @@ class FirstFit(Strategy):
         # All branches of a view share the columns of totals.
         if self._ages is None or self._ages[0] is not nodes.cpu_total:
             oldest = np.zeros(len(nodes))
+            bound = {service.id for service in view.services.values() if service.is_node_bound}
             for task in view.all_tasks():
                 at = nodes.index(task.node_id)
-                if task.active and at is not None:
+                if task.active and at is not None and task.service not in bound:
                     oldest[at] = max(oldest[at], task.age / SECOND)
             self._ages = nodes.cpu_total, oldest
         ages = self._ages[1]
-        values = (1 + (nodes.tasks > 0) + ages) / (2 + ages.max(initial=0))
+        values = (1 + (nodes.guests > 0) + ages) / (2 + ages.max(initial=0))
         return Scores(np.where(nodes.failures_of(group) < FAILURES, values, 0.0))
 
     def formula(self) -> str:

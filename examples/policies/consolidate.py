@@ -10,7 +10,7 @@ class Consolidate(Strategy):
         return Scores(nodes.usage("cpu"))
 
     def rebalance(self, view, trigger):
-        load, ids, moves = view.nodes.usage("cpu") * (view.nodes.tasks > 0), view.nodes.label("node.id"), ()
+        load, ids, moves = view.nodes.usage("cpu") * (view.nodes.guests > 0), view.nodes.label("node.id"), ()
         tasks = [t for s in view.services.values() if not s.is_node_bound for t in view.movable_tasks(s.id, trigger)]
         source = min((task.node_id for task in tasks), key=lambda node: load[view.nodes.index(node)], default="")
         for task in (leaving := [task for task in tasks if task.node_id == source]):

@@ -8,7 +8,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin import (
-    POD_SCORES,
     ClusterView,
     Flags,
     Floats,
@@ -111,8 +110,7 @@ class Kube(Strategy):
     def rank(self, group: Group, view: ClusterView) -> Floats:
         """Return the negated scores that decide."""
         # The strategy scores affinity terms as Kubernetes does, so the scores of swarmlab for them do not count.
-        affinity = (POD_SCORES, *{f"{resolved.plugin}: " for resolved in view.binding_terms(group)})
-        parts = [part for part in view.score_parts(group) if not part.plugin.startswith(affinity)]
+        parts = [part for part in view.score_parts(group) if not part.kind]
         return -merge_scores(parts, len(view.nodes))
 
     def formula(self) -> str:
@@ -164,7 +162,7 @@ class Kube(Strategy):
         """Return whether `PodScores` has all scores of the group, also after further tasks."""
         if any(resolved.term.is_about_tasks for resolved in view.binding_terms(one)):
             return False
-        return all(part.plugin == self.name or part.plugin.startswith(POD_SCORES) for part in view.score_parts(one))
+        return all(part.plugin == self.name or part.kind == "pod" for part in view.score_parts(one))
 
     def _is_independent(self, group: Group, one: Group, view: ClusterView) -> bool:
         """Return whether a placed task changes nothing but its node's room and the scores of `PodScores`."""

@@ -69,7 +69,7 @@ class BatchProblem:
         self._own = {
             group.service: self._nodes.tasks_of(group.service).astype(np.int64) for group in groups if group.service
         }
-        self._tasks = self._nodes.tasks.astype(np.int64)
+        self._tasks = (self._nodes.guests if objective == "pack" else self._nodes.tasks).astype(np.int64)
         self._faulty = np.array([self._nodes.failures_of(group) >= FAILURES for group in groups])
         self._scores = [np.round(each * SCORE).astype(np.int64) for each in scores]
         self._load = self._loads() if objective == "load" else []

@@ -117,7 +117,7 @@ class BatchSearch:
             if count and (room := view.capacity(group)).any():
                 nodes, packs = view.nodes, self._objective == "pack"
                 more = (
-                    fill((-nodes.tasks).argsort(kind="stable"), room, count)
+                    fill((-nodes.guests).argsort(kind="stable"), room, count)
                     if packs
                     else level(nodes.tasks_of(group.service), room, count, nodes.tasks)
                 )
@@ -144,7 +144,7 @@ class BatchSearch:
         if not is_complete or self._goals.is_weighted.any() or problem.frozen.any():
             return bounds
         if self._objective == "pack":
-            usable, in_use = problem.limit.any(axis=1), nodes.tasks > 0
+            usable, in_use = problem.limit.any(axis=1), nodes.guests > 0
             demand = (problem.need * most).sum(axis=1) - problem.free[:, usable & in_use].sum(axis=1)
             bounds[-1] = float(in_use.sum() + count_needed(-np.sort(-problem.free[:, usable & ~in_use]), demand))
         elif self._objective == "spread":

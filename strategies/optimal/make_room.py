@@ -11,7 +11,7 @@ from ..rebalance.refusal_texts import format_count, format_names, shortage
 from ..score_columns import resource_columns
 from ..spread import Spread
 from .room_problem import RoomProblem
-from .room_search import FIXED_FILTERS, NEVER, RoomSearch, fixed_refusals, stay_reasons
+from .room_search import NEVER, RoomSearch, fixed_refusals, stay_reasons
 from .solver_process import Solver, has_solver
 
 #: Units in messages: {kind: (divisor, name)}
@@ -129,9 +129,7 @@ def _explain(view: ClusterView, after: ClusterView, trigger: Trigger, group: Gro
     nodes, refused = after.nodes, fixed_refusals(view, group)
     whose = f"{missing} of {format_count(group.count, 'task')}" if group.count > 1 else "the task"
     if refused.all():
-        reasons = [
-            shortage(refusal, refused, nodes) for refusal in view.refusals(group) if refusal.plugin in FIXED_FILTERS
-        ]
+        reasons = [shortage(refusal, refused, nodes) for refusal in view.refusals(group) if refusal.is_fixed]
         return f"no node can run it: {'; '.join(filter(None, reasons))}"
     for kind, total, free, need in resource_columns(group, nodes):
         # Shared devices are counted in thousandths.

@@ -14,15 +14,13 @@ from swarmlab.plugin import (
     LocalSearchState,
     Move,
     Moves,
-    Placement,
-    Plan,
-    SearchProblem,
+    RunningProblem,
     Trigger,
     UnmovedService,
 )
 
-from ..rebalance.level_counts import balancing_steps, count_levelling_moves
-from ..rebalance.leveling import ServiceTasks, capacity_for, keep_in_domains
+from ..rebalance.level_counts import count_levelling_moves, match_steps
+from ..rebalance.leveling import ServiceTasks
 from .model_gaps import CHANGING_SCORES
 from .objectives import COST, SearchGoals, read_scores
 from .proofs import CHANGED, describe_gaps, to_proof
@@ -55,25 +53,22 @@ class MoveProblem:
     ) -> None:
         self._groups, self._view, self._objective, self._price = groups, view, objective, price
         home = self._home = self._count_tasks(view)
-        empty = view.after(self._to_plan(-home))
-        problem = self._problem = SearchProblem.of(groups, empty)
-        problem.groups = [replace(group, priority=0, preferences=view.spread_preferences(group)) for group in groups]
-        problem.home, problem.price = home, price
-        problem.free = np.maximum(problem.free, np.einsum("rg,ng->rn", problem.need, home))
+        problem = self._problem = RunningProblem.of_running(groups, view, home)
+        problem.groups = [replace(group, preferences=view.spread_preferences(group)) for group in problem.groups]
+        problem.home, problem.price, empty = home, price, problem.rest
         #: What the search leaves out.
-        self._gaps = list[str]()
+        self._gaps = problem.gaps + ["rules of plugins or pods"] * is_cautious
         self._tasks, self._floor = list[ServiceTasks](), home.copy()
         for at, group in enumerate(groups):
             self._read_movable(at, trigger)
-            if is_cautious or view.pod_preferences(group) is not None:
-                self._keep_present_room(at)
-        problem.limit = np.maximum(problem.limit * ~view.nodes.on_hold[:, None], home)
+            if is_cautious:
+                problem.limit[:, at] = np.minimum(problem.limit[:, at], home[:, at] + view.move_capacity(group))
+                problem.frozen[at] |= group.service in view.depended_services
         scores = [read_scores(group, empty, "") for group in groups]
         for at, group in enumerate(groups):
             if (scores[at] != read_scores(group, view, "")).any():
                 scores[at] = np.zeros(len(home))
                 self._gaps.append(CHANGING_SCORES)
-        self._gaps += ["ranked choices, and affinity within a service"] * bool(problem.frozen.any())
         self._goals = SearchGoals(problem, empty, objective, scores, levels_first=levels_first)
         #: Equal for views on which a search can go on.
         self.key = (
@@ -98,14 +93,6 @@ class MoveProblem:
             if why := why or tasks.why_staying(view.nodes.ids[at] for at in floor.nonzero()[0]):
                 yield UnmovedService(group.service, why)
 
-    def _keep_present_room(self, at: int) -> None:
-        view, group, problem = self._view, self._groups[at], self._problem
-        domains = view.move_domains(group)
-        problem.limit[:, at] = self._home[:, at] + capacity_for(view, group, domains)
-        problem.rules += keep_in_domains(at, domains, self._home[:, at])
-        problem.frozen[at] |= group.service in view.depended_services
-        self._gaps.append("rules of plugins or pods")
-
     def begin(self, levelling: Moves, steps: float, seed: int) -> PausedSearch:
         """Return a search that begins with the better of no moves and `levelling`."""
         counts = self._count_tasks(self._view.after(levelling)) if levelling.moves else self._home
@@ -118,25 +105,11 @@ class MoveProblem:
     def _count_tasks(self, view: ClusterView) -> Counts:
         return np.array([view.nodes.tasks_of(group.service) for group in self._groups], np.int32).T
 
-    def _to_plan(self, counts: Counts) -> Plan:
-        pairs = zip(self._groups, counts.T, strict=True)
-        return Plan(tuple(Placement.of(group.id, column) for group, column in pairs if column.any()))
-
     def fits(self, counts: Counts, moves: Moves) -> bool:
         """Return whether the host accepts the result of the moves."""
-        view = self._view
-        branch = view.after(self._to_plan(np.minimum(counts - self._home, 0)))
-        waiting = self._to_plan(np.maximum(counts - self._home, 0)).placements
-        while waiting:  # Tasks that must be with others fit only after these.
-            left = []
-            for placement in waiting:
-                if branch.why_infeasible(Plan((placement,))):
-                    left.append(placement)
-                else:
-                    branch = branch.after(placement)
-            if len(left) == len(waiting):
-                return False
-            waiting = tuple(left)
+        view, changes = self._view, zip(self._groups, (counts - self._home).T.astype(np.int64), strict=True)
+        if RunningProblem.after_changes(view, [each for each in changes if each[1].any()]) is None:
+            return False
         return {each.task_id for each in view.after(moves).violations()} <= {each.task_id for each in view.violations()}
 
     def to_moves(self, counts: Counts, why: str) -> Moves:
@@ -168,14 +141,11 @@ class MoveProblem:
         names, ids = self._view.nodes.hostnames, self._view.nodes.ids
         for at in np.flatnonzero((counts != self._home).any(axis=0)).tolist():
             group, home, now = self._groups[at], self._home[:, at].astype(np.int64), state.counts[:, at]
-            domains = self._view.move_domains(group) * len(ids) + self._view.ranks(group)
-            for domain in np.unique(domains[home > counts[:, at]]):
-                for source, target in balancing_steps(home, np.where(domains == domain, counts[:, at], home)):
-                    task = self._tasks[at].movable(ids[source])[home[source] - now[source]]
-                    reason = (
-                        f"{names[source]} has {now[source]} of {group.service_name}, {names[target]} has {now[target]}"
-                    )
-                    gain = self._price - state.move(at, source, target)
-                    if self._objective == COST:
-                        reason = "it lowers the cost " + (f"by {gain:.3g}" if gain > 0 else "together with other moves")
-                    yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, self._price / whole)
+            domains = RunningProblem.find_tiers(self._view, group), *RunningProblem.list_domains(self._view, group)
+            for source, target in match_steps(home, counts[:, at].astype(np.int64), domains):
+                task = self._tasks[at].movable(ids[source])[home[source] - now[source]]
+                reason = f"{names[source]} has {now[source]} of {group.service_name}, {names[target]} has {now[target]}"
+                gain = self._price - state.move(at, source, target)
+                if self._objective == COST:
+                    reason = "it lowers the cost " + (f"by {gain:.3g}" if gain > 0 else "together with other moves")
+                yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, self._price / whole)

@@ -12,9 +12,7 @@ from swarmlab.plugin import (
     Group,
     Ints,
     NodeContents,
-    ResolvedTerm,
     SearchProblem,
-    format_term,
 )
 
 from ..rebalance.leveling import spread_branches
@@ -31,13 +29,10 @@ _LEVEL = _OBJECTIVE + 1
 
 def read_scores(group: Group, view: ClusterView, strategy: str) -> Floats:
     """Return the weighted scores, without those of `strategy`, and those of terms that have a model of their own."""
-    left_out = {strategy}
-    for each in view.binding_terms(group):
-        if each.term.hard if each.choices else each.term.is_about_tasks:
-            name = f"{each.plugin}: {format_term(each.term)}"
-            left_out.add(name if each.owner == group.service else f"{name} (of {each.owner})")
-    parts = (part.weight * part.values for part in view.score_parts(group) if part.plugin not in left_out)
-    return sum(parts, np.zeros(len(view.nodes)))
+    parts = (
+        part for part in view.score_parts(group) if part.plugin != strategy and part.kind not in ("tasks", "choices")
+    )
+    return sum((part.weight * part.values for part in parts), np.zeros(len(view.nodes)))
 
 
 class SearchGoals:
@@ -67,23 +62,26 @@ class SearchGoals:
         self.constants = dict.fromkeys((problem.TIES, _OBJECTIVE, _LEVEL), 0.0)
         #: Whether scores or weighted terms apply to each group.
         self.is_weighted = np.array([each.any() for each in scores])
+        #: The same without scores that are equal on all nodes, and those that hard terms give.
+        self._has_preference = np.array([np.ptp(each) > 0 for each in scores])
         if self.is_weighted.any():
             problem.linear[_OBJECTIVE] = -np.array(scores).T
-        for at, group in enumerate(problem.groups):
-            for term in view.binding_terms(group):
-                self._add_weighted_term(at, term)
+        for at, term, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
+            problem.rules.append(rule)
+            self.is_weighted[at] = True
+            self._has_preference[at] |= not term.hard
         self._add_preferences()
         failing = np.array([self._nodes.failures_of(group) >= FAILURES for group in problem.groups]).T
-        if problem.home is not None:  # A task that runs there has no reason to leave.
-            problem.limit = np.where(failing, problem.home, problem.limit)
-        elif failing.any():
+        if failing.any() and problem.home is None:  # Such nodes take no moves, and a task that runs there may stay.
             self.names[tier := max(self.names) + 1] = "tasks on nodes where they fail"
             problem.linear[tier] = failing.astype(np.float64)
         wanted = [(1, group.reservation.nano_cpus, group.reservation.memory_bytes) for group in problem.groups]
         problem.loads = list(np.array(wanted, np.float64).T)
         held = NodeContents.of(self._nodes, {})
         #: Tasks, nano-CPUs and bytes on each node without the tasks of the problem.
-        self._base = np.array([held.tasks, held.cpu, held.memory])
+        self._base = np.array(
+            [held.tasks if objective in ("pack", COST) else self._nodes.tasks, held.cpu, held.memory], np.float64
+        )
         {
             "spread": self._add_spread,
             "pack": self._add_pack,
@@ -93,24 +91,6 @@ class SearchGoals:
         }[objective]()
         if levels_first and objective == BALANCE:
             self._add_service_squares(_LEVEL)
-
-    def _add_weighted_term(self, at: int, resolved: ResolvedTerm) -> None:
-        """Add the same costs as `AffinityModel.costs`."""
-        term, service, count = resolved.term, self._problem.groups[at].service, self._problem.count_by_domain
-        is_own, has_most = resolved.owner == service, bool(term.avoid and term.most)
-        if resolved.choices or not term.is_about_tasks or (term.hard and (term.avoid or is_own)):
-            return
-        aims = resolved.aims if is_own or has_most else (resolved.owner,)
-        (domains, there), itself = count(self._nodes, term.domain, aims), int(service in aims)
-        counted = [other for aim in aims for other in self._members.get(aim, ())]
-        rule = DomainRule("beside", domains, [at], counted, 0, there - (term.most or itself), _OBJECTIVE, term.weight)
-        if not term.avoid:
-            rule = rule._replace(form="few", counted_base=there - 1 - itself)
-        elif has_most and (itself or not is_own):
-            applies = 1 if is_own else np.minimum(count(self._nodes, term.domain, [resolved.owner])[1], 1)
-            rule = rule._replace(form="over", bound=[], bound_base=applies)
-        self._problem.rules.append(rule)
-        self.is_weighted[at] = True
 
     def _add_preferences(self) -> None:
         problem, alike = self._problem, dict[tuple[str, tuple[str, ...]], list[int]]()
@@ -130,7 +110,7 @@ class SearchGoals:
         problem = self._problem
         factors = problem.squares[tier] = np.zeros(len(problem.groups))
         for service, among in self._members.items():
-            if tier == _LEVEL and self.is_weighted[among].any():
+            if tier == _LEVEL and self._has_preference[among].any():
                 continue
             own = self._nodes.tasks_of(service).astype(np.int64)
             if len(among) > 1:

@@ -12,12 +12,11 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, Ints, Move, Moves, Placement, Plan, TaskView
 
-from ..rebalance.leveling import capacity_for
 from ..rebalance.node_load import free_resources
 from ..score_columns import resource_columns
 from .batch_problem import rows_by_port
 from .cpsat import create_goal
-from .room_search import RoomSearch, fixed_refusals, room_reason
+from .room_search import RoomSearch, find_targets, fixed_refusals, room_reason
 
 #: Number of moves of a service to the same node that may have room at once.
 FEW = 8
@@ -79,7 +78,7 @@ class RoomProblem:
         while left:
             later = []
             for group, task, target in left:
-                if capacity_for(branch, group, branch.ranks(group))[target] > 0:
+                if find_targets(branch, task)[target]:
                     moves = (*moves, Move(task.id, ids[target], _reason(view, task, arriving)))
                     branch = branch.after(Moves(moves=moves[-1:]))
                 else:

@@ -30,11 +30,9 @@ from swarmlab.plugin import (
     Trigger,
 )
 
-from ..rebalance.leveling import ServiceTasks, capacity_for
+from ..rebalance.leveling import ServiceTasks
 from ..score_columns import resource_columns
 
-#: Filters whose refusals no move can end.
-FIXED_FILTERS = frozenset({"ready", "drivers", "constraints", "platform", "volumes"})
 #: Most sets of tasks that one search moves to see whether there is room then.
 TRIES = 400
 #: Most sets of tasks of one node and size that are compared by their reservations.
@@ -222,7 +220,7 @@ class RoomSearch:
         closed = waiting.avoided | {place}
         for number, task in enumerate(reversed(leaving)):
             own = self.movable[task.service]
-            target = _tightest_target(branch, own, group, closed)
+            target = _tightest_target(branch, task, group, closed)
             if target is None:
                 spare = most - len(moves) - (len(leaving) - number)
                 others = waiting.moved | {move.task for move in moves} | {each.id for each in leaving}
@@ -241,9 +239,14 @@ def fixed_refusals(view: ClusterView, group: Group) -> Flags:
     """Return the nodes that cannot run the group, whatever moves."""
     mask = ~view.nodes.ready
     for refusal in view.refusals(group):
-        if refusal.plugin in FIXED_FILTERS:
+        if refusal.is_fixed:
             mask = mask | refusal.mask
     return mask
+
+
+def find_targets(view: ClusterView, task: TaskView) -> Flags:
+    """Return the nodes that take the task at once. A waiting task wakes a sleeping one by itself."""
+    return view.move_targets(task) & view.nodes.ready
 
 
 def room_reason(node: str, service: str) -> str:
@@ -255,10 +258,10 @@ def _one_task(group: Group, place: int) -> Placement:
     return Placement(group.id, np.array([place], np.int64), np.array([1], np.int64))
 
 
-def _tightest_target(branch: ClusterView, moving: Group, waiting: Group, closed: Iterable[int]) -> int | None:
+def _tightest_target(branch: ClusterView, moving: TaskView, waiting: Group, closed: Iterable[int]) -> int | None:
     """Return the node with room for a moving task that has the least left of what waiting tasks need; None: no room."""
     nodes = branch.nodes
-    room: Flags = capacity_for(branch, moving, branch.ranks(moving)) > 0
+    room = find_targets(branch, moving)
     room[list(closed)] = False
     if not room.any():
         return None

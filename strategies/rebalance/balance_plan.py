@@ -1,7 +1,7 @@
 """One plan of `rebalance`: it levels the services, then the nodes, and gives each move its gain."""
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import cache, cached_property, partial
+from functools import cache, cached_property, partial, reduce
 from typing import NamedTuple
 
 import numpy as np
@@ -22,10 +22,12 @@ from swarmlab.plugin import (
 
 from .balance_search import BalanceSearch
 from .leveling import ServicePlan, unsuitable_nodes
+from .measured_load import MeasuredLoad, MeasuredRoom
+from .measured_search import MeasuredSearch, find_waking_move
 from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan
 from .move_reasons import MoveReasons
-from .node_load import NOTHING, NodeLoadModel, find_reserves
+from .node_load import NOTHING, NodeLoadModel, ReservedLoad, find_reserves
 from .refusal_texts import shortage
 
 #: Maximum number of passes over services that make room for each other.
@@ -34,7 +36,7 @@ PASSES = 8
 TRIES = 32
 #: Least gain of a move in the excess of its two nodes, times the mean number of tasks on a node.
 LEAST_GAIN = 0.012
-#: Least gain with measured memory, which changes all the time: that of two nodes 3 % above and below their fair loads.
+#: Least gain with measured usage, which changes all the time: that of two nodes 3 % above and below their fair loads.
 MOVE_PRICE = 0.002
 #: Up to so many single replicas and nodes, these tasks are evened out beyond the slack, if most tasks are such.
 MOST_TASKS, MOST_NODES = 60, 16
@@ -60,16 +62,19 @@ class BalanceRules(NamedTuple):
 class BalancePlan:
     """A plan under construction that begins with the moves of misplaced tasks, and levels services and nodes."""
 
-    def __init__(self, restored: RestoringPlan, rules: BalanceRules) -> None:
+    def __init__(self, restored: RestoringPlan, rules: BalanceRules, *, by_usage: bool) -> None:
         self._restored, self._rules = restored, rules
         self._view = restored.view
         self._group_of = cache(self._view.group_of)
         self._loads: dict[tuple[ClusterView, bool], NodeLoadModel] = {}
         self._running = int(self._view.nodes.tasks.sum())
-        #: Services in hard terms of others that placement does not enforce.
-        self._constrained = frozenset(self._view.depended_services)
         self._plans: dict[ServiceId, ServicePlan] = {}
-        self._memory = MemoryLoad(self._view)
+        self._memory = MemoryLoad(self._view, measures=not by_usage)
+        self._room = MeasuredRoom(restored.state, has_cpu=by_usage) if by_usage or self._memory.is_measured else None
+        #: The loads before the moves for balance, if they are measured.
+        self._measured = (
+            MeasuredLoad(self._room, self._open, rules.slack, self._memory.size) if self._room and by_usage else None
+        )
         self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
         #: The cluster after the moves so far.
         self._result = restored.state
@@ -84,15 +89,18 @@ class BalancePlan:
                 if why := self._restored.objection(service):
                     why = self._restored.why_staying(service, self._view.nodes.ids[int(plan.start.argmax())])
                 plan.forbid(why)
-                if plan.has_moves and service.id in self._constrained and self._breaks_term(plan):
+                if plan.has_moves and self._is_depended_pod(service) and self._breaks_term(plan):
                     plan.forbid("a move would violate an affinity term of another service")
-                branch = _with_numbers(branch, plan)
+                branch = self._with_numbers(branch, plan)
         levelled = branch = self._update(branch)
-        branch = self._improve(branch)
-        if (found := self._even_single_replicas(levelled, branch)) is not None:
-            branch = self._improve(found)
+        if self._measured is not None:
+            branch = self._relieve_by_usage(self._measured, branch)
+        else:
+            branch = self._improve(branch)
+            if (found := self._even_single_replicas(levelled, branch)) is not None:
+                branch = self._improve(found)
         wanted = {plan: plan.numbers for plan in self._plans.values()}
-        if not self._levels_first and self._is_worse(branch):
+        if self._measured is None and not self._levels_first and self._is_worse(branch):
             branch = self._level_where_it_pays()
         self._result = branch
         for plan in self._plans.values():
@@ -101,6 +109,36 @@ class BalancePlan:
                 reason = "levelling it would make the loads of the nodes too uneven"
             if reason:
                 self._restored.keep(plan.service, reason)
+
+    def _relieve_by_usage(self, load: MeasuredLoad, branch: ClusterView) -> ClusterView:
+        """Return the branch after the moves that lower the cost by measured usage."""
+        price = self._move_price
+        is_open = load.highest_excess > price / 2 or self._is_uneven(branch)
+        for is_exact in (False, True) if is_open and (plans := self._movable_plans(branch)) else ():
+            search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
+            search.relieve(price, MOVE_PRICE if self._rules.stop else price)
+            if not search.is_refused:
+                break
+        return reduce(
+            self._with_numbers, (plan for plan in self._plans.values() if plan.numbers is not plan.start), branch
+        )
+
+    def _with_numbers(self, branch: ClusterView, plan: ServicePlan) -> ClusterView:
+        """Return the branch with the plan's number of tasks on each node."""
+        if self._room is not None:
+            self._room.claim(plan.service.id, plan.numbers - plan.start)
+        change = plan.numbers - branch.nodes.tasks_of(plan.service.id)
+        return branch.after(Placement.of(plan.group.id, change)) if change.any() else branch
+
+    def _search(
+        self, plans: Sequence[ServicePlan], branch: ClusterView, run: Callable[[BalanceSearch], ClusterView | None]
+    ) -> ClusterView | None:
+        """Return the result of a fast search, or of an exact one if the host refuses that."""
+        if not plans:
+            return None
+        found = run(search := BalanceSearch(plans, branch, self._room, is_exact=False))
+        found = run(BalanceSearch(plans, branch, self._room, is_exact=True)) if search.is_refused else found
+        return found if found is None or self._room is None else reduce(self._with_numbers, plans, found)
 
     @cached_property
     def _levels_first(self) -> bool:
@@ -125,10 +163,11 @@ class BalancePlan:
         plans, load = self._movable_plans(branch), self._load_of(branch)
         weights = [plan.weight(self._running) * load.width / self._rules.overall for plan in plans]
         for _ in range(TRIES):
-            relieve = partial(
-                BalanceSearch.relieve_nodes, load=self._load_of(branch), price=self._move_price, weights=weights
+            relieve = partial(BalanceSearch.relieve_nodes, load=self._load_of(branch), price=self._move_price)
+            found = self._search(plans, branch, relieve) or self._search(
+                plans, branch, partial(relieve, weights=weights)
             )
-            if (found := _search(plans, branch, relieve)) is None:
+            if found is None:
                 break
             branch = found
         return branch
@@ -147,6 +186,8 @@ class BalancePlan:
         load, nodes = self._load_of(self._result), self._result.nodes
         heights = load.heights(load.amounts)
         heavy = (load.usable & (heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
+        if self._measured and self._result is not self._restored.state:  # These loads lack the moves.
+            return
         if not self._rules.overall or load.highest_excess <= 4 * self._least_gain or not len(heavy):
             return
         for service in self._view.services.values():
@@ -170,7 +211,7 @@ class BalancePlan:
 
     def _load_of(self, branch: ClusterView, *, has_slack: bool = True) -> NodeLoadModel:
         """Return the loads of the nodes on a branch that has the moves of the plans."""
-        if known := self._loads.get((branch, has_slack)):
+        if known := self._measured or self._loads.get((branch, has_slack)):
             return known
         view, taken = self._view, self._memory.used.copy()
         moved = (view.task(task) for task in self._restored.moved)
@@ -178,7 +219,7 @@ class BalancePlan:
             if branch is not view:
                 change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
                 taken += change * self._memory.of_task(self._group_of(service))
-        load = NodeLoadModel(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
+        load = ReservedLoad(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
         self._loads[branch, has_slack] = load
         return load
 
@@ -188,7 +229,7 @@ class BalancePlan:
         The slack decides whether they move at all, with the loads on `levelled`. If so, they go all the way.
         """
         rules, nodes = self._rules, self._open.nonzero()[0].tolist()
-        services = [one for one in self._in_play if one.replicas == 1 and one.id not in self._constrained]
+        services = [one for one in self._in_play if one.replicas == 1 and not self._is_depended_pod(one)]
         if not (rules.overall and not rules.stop and 0 < len(services) <= MOST_TASKS and len(nodes) <= MOST_NODES):
             return None
         if 2 * len(services) <= sum(one.replicas for one in self._in_play):
@@ -200,7 +241,7 @@ class BalancePlan:
         if not plans:
             return None
         earlier, even = {plan: plan.numbers for plan in plans}, self._load_of(branch, has_slack=False)
-        found = _search(plans, branch, lambda search: search.relieve_nodes(even, MOVE_PRICE, tries_all=True))
+        found = self._search(plans, branch, lambda search: search.relieve_nodes(even, MOVE_PRICE, tries_all=True))
         if found is None or self._load_of(found).excess <= min(
             load.excess + NOTHING, before - self._least_gain / load.width
         ):
@@ -212,9 +253,12 @@ class BalancePlan:
     def _plan_of(self, service: ServiceView, branch: ClusterView) -> ServicePlan:
         found = self._plans.get(service.id)
         if found is None:
-            group = self._view.group_of(service.id, max(1, int(self._view.nodes.tasks_of(service.id).sum())))
             tasks, least = self._restored.tasks_of(service), self._rules.stop * self._rules.price
-            found = ServicePlan(service, group, tasks, self._restored.state, branch.nodes.tasks, least, self._reserves)
+            count = int(self._view.nodes.tasks_of(service.id).sum()) + tasks.pending
+            group = self._view.group_of(service.id, max(1, count))
+            found = ServicePlan(
+                service, group, tasks, self._restored.state, branch.nodes.tasks, least, self._reserves, self._room
+            )
             self._plans[service.id] = found
         return found
 
@@ -224,10 +268,15 @@ class BalancePlan:
             before = branch
             for plan in self._plans.values():
                 if plan.update(branch):
-                    branch = _with_numbers(branch, plan)
+                    branch = self._with_numbers(branch, plan)
             if branch is before:
                 break
         return branch
+
+    def _is_depended_pod(self, service: ServiceView) -> bool:
+        """Return whether rules of pods are about the service. No problem has a model of these."""
+        view = self._view
+        return service.id in view.depended_services and view.pod_preferences(self._group_of(service.id)) is not None
 
     def _breaks_term(self, plan: ServicePlan) -> bool:
         """Return whether the plan's moves would violate further terms."""
@@ -259,7 +308,7 @@ class BalancePlan:
 
     @property
     def _least_gain(self) -> float:
-        return max(MOVE_PRICE * self._memory.is_measured, LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
+        return max(MOVE_PRICE * bool(self._room), LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
 
     @property
     def _move_price(self) -> float:
@@ -267,7 +316,7 @@ class BalancePlan:
         return max(self._least_gain, rules.stop * rules.price / max(1, self._running) * width / rules.overall)
 
     def _movable_plans(self, branch: ClusterView) -> list[ServicePlan]:
-        plans = (self._plan_of(service, branch) for service in self._in_play if service.id not in self._constrained)
+        plans = (self._plan_of(service, branch) for service in self._in_play if not self._is_depended_pod(service))
         return [plan for plan in plans if plan.settles]
 
     def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
@@ -277,14 +326,17 @@ class BalancePlan:
         price = self._move_price
         if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
             return None
-        return _search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
+        return self._search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
 
     def _swap_to_level(self, branch: ClusterView) -> ClusterView | None:
         """Return the branch after swaps for the services that lack room to be level; None if there are none."""
-        moving = (plan for plan in self._plans.values() if plan.settles and plan.numbers.max() > plan.is_flat)
-        if not any(not _is_level(branch, plan.group) and plan.skew.excess(plan.numbers) for plan in moving):
+        if not self._is_uneven(branch):
             return None
-        return _search(self._movable_plans(branch), branch, BalanceSearch.level_services)
+        return self._search(self._movable_plans(branch), branch, BalanceSearch.level_services)
+
+    def _is_uneven(self, branch: ClusterView) -> bool:
+        moving = (plan for plan in self._plans.values() if plan.settles and plan.numbers.max() > plan.is_flat)
+        return any(not _is_level(branch, plan.group) and plan.skew.excess(plan.numbers) for plan in moving)
 
     def build(self) -> Moves:
         """Return the plan, with the gain and cost of each move."""
@@ -305,9 +357,14 @@ class BalancePlan:
         for plan in uneven:
             before += plan.skew.excess(held[plan]) * weights[plan]
         now, cost = before, round(rules.price / running, DIGITS)
-        needs = {plan: load.need(plan.group) for plan in plans}
+        need = cache(lambda plan, task: load.need(plan.group, task and view.task(task)))
+        # Measured loads include the moves of misplaced tasks.
+        needs = [
+            need(plan, move.task) * (move.task not in moved) if self._measured else need(plan, None)
+            for plan, _, _, move in steps
+        ]
         sources, targets = (np.array([step[at] for step in steps], np.int64) for at in (1, 2))
-        shifts = load.changes(np.array([needs[step[0]] for step in steps]), sources, targets)
+        shifts = load.changes(np.array(needs), sources, targets)
         bound = sum(plan.count_fewest_moves() for plan in uneven if plan.has_moves and (plan.start == held[plan]).all())
         moves = []
         for (plan, source, target, move), shift in zip(steps, shifts.tolist(), strict=True):
@@ -319,6 +376,8 @@ class BalancePlan:
             now -= gain
             share = max(0.0, gain) / before if before > 0 else 0.0
             moves.append(replace(move, gain=round(share, DIGITS), cost=cost))
+        if self._measured is not None and not moves and nodes.asleep.any():
+            moves += filter(None, [find_waking_move(self._measured, self._movable_plans(view))])
         return Moves(
             moves=tuple(moves),
             kept=tuple(UnmovedService(each, unmoved[each]) for each in view.services if each in unmoved),
@@ -339,7 +398,7 @@ class BalancePlan:
 
     def _balancing_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
         """Yield the moves that balance the services, with plan, source and target."""
-        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory)
+        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory, self._measured)
         for plan in list(self._plans.values()):
             if plan.has_moves:
                 moves = list(plan.moves())
@@ -347,22 +406,6 @@ class BalancePlan:
                     moves, reasons.of(plan, [each[1:] for each in moves]), strict=True
                 ):
                     yield plan, source, target, Move(task.id, ids[target], reason)
-
-
-def _with_numbers(branch: ClusterView, plan: ServicePlan) -> ClusterView:
-    """Return the branch with the plan's number of tasks on each node."""
-    change = plan.numbers - branch.nodes.tasks_of(plan.service.id)
-    return branch.after(Placement.of(plan.group.id, change)) if change.any() else branch
-
-
-def _search(
-    plans: Sequence[ServicePlan], branch: ClusterView, run: Callable[[BalanceSearch], ClusterView | None]
-) -> ClusterView | None:
-    """Return the result of a fast search, or of an exact one if the host refuses that."""
-    if not plans:
-        return None
-    found = run(search := BalanceSearch(plans, branch, is_exact=False))
-    return run(BalanceSearch(plans, branch, is_exact=True)) if search.is_refused else found
 
 
 def _is_level(view: ClusterView, group: Group) -> bool:

@@ -7,20 +7,30 @@ import numpy as np
 
 from swarmlab.plugin import (
     ClusterView,
+    Counts,
     DomainRule,
+    Flags,
     Floats,
+    Group,
     Ints,
     LocalSearch,
     LocalSearchState,
     Placement,
+    RunningProblem,
     SearchProblem,
+    merge_scores,
 )
 
-from .leveling import ServicePlan, capacity_for, keep_in_domains
+from .leveling import ServicePlan
+from .measured_load import MeasuredRoom
 from .node_load import NodeLoadModel
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 1
+
+
+#: The group, source and target of each task of one step.
+StepMoves = Sequence[tuple[int, int, int]]
 
 
 class BalanceSearch:
@@ -29,127 +39,154 @@ class BalanceSearch:
     Args:
         plans: Plans of the services whose tasks may move.
         branch: View of the cluster after all plans.
-        is_exact: Check each swap on a branch, which is slow. That is needed if rules between services refuse a result.
+        room: The room by measured usage, if that counts.
+        is_exact: Check each step on a branch, which is slow. That is needed if a rule without a model refuses a result.
     """
 
-    def __init__(self, plans: Sequence[ServicePlan], branch: ClusterView, *, is_exact: bool) -> None:
+    def __init__(
+        self, plans: Sequence[ServicePlan], branch: ClusterView, room: MeasuredRoom | None, *, is_exact: bool
+    ) -> None:
         self._plans, self._is_exact = plans, is_exact
         self._branch = self._checked = branch
         self._numbers = np.array([plan.numbers for plan in plans], np.int32).T
-        limits = [plan.numbers + _find_room(plan, branch) for plan in plans]
-        problem = self._problem = SearchProblem.of_resources(
-            [plan.group for plan in plans], branch.nodes, limits, self._numbers
-        )
+        problem = self._problem = RunningProblem.of_running([plan.group for plan in plans], branch, self._numbers)
         problem.home, problem.keeps_level = np.array([plan.start for plan in plans], np.int32).T, True
+        if room is not None:
+            room.restrict(problem, problem.home.astype(np.int64))
         for at, plan in enumerate(plans):
-            if not plan.is_flat:
-                problem.rules += keep_in_domains(at, plan.tiers, plan.numbers)
-                problem.rules += (DomainRule("square", each, [], [at], 0, 0) for each in plan.skew.branches)
+            problem.rules += (DomainRule("square", each, [], [at], 0, 0) for each in plan.branches)
         #: Whether the host has refused the result.
         self.is_refused = False
 
     def level_services(self) -> ClusterView | None:
-        """Swap tasks of full nodes, so that services get more level."""
+        """Make the steps that level services, but that no service can plan alone: swaps, and moves of tied tasks."""
         self._add_skew([1.0] * len(self._plans))
         self._problem.price = 0.1
-        return self._descend(None)
+        return self._adopt(self._descend(self._numbers, None, levels=True))
 
-    def _add_skew(self, weights: Sequence[float], depth: int | None = None) -> None:
+    def _add_skew(self, weights: Sequence[float]) -> None:
         problem, tier = self._problem, SearchProblem.OBJECTIVE
-        problem.squares[tier] = np.multiply(weights, [plan.is_flat for plan in self._plans])
+        problem.squares[tier] = np.array(weights)
         for at, plan in enumerate(self._plans):
-            for branches in () if plan.is_flat else plan.skew.branches[:depth]:
-                problem.rules.append(DomainRule("square", branches, [], [at], 0, 0, tier, weights[at]))
+            problem.rules += (DomainRule("square", each, [], [at], 0, 0, tier, weights[at]) for each in plan.branches)
 
     def relieve_nodes(
         self, load: NodeLoadModel, price: float, *, tries_all: bool = False, weights: Sequence[float] = ()
     ) -> ClusterView | None:
         """Lower the sum of the nodes' excess, with this price for each move. `tries_all` is for single replicas.
 
-        With `weights`, the excess of each service counts, too.
+        With `weights`, the excess of each service counts, too, and each step must level one.
         """
-        if weights:  # The squares of inner domains may fall by more than the excess does.
-            self._add_skew(weights, depth=1)
-        problem, needs = self._problem, np.array([load.need(plan.group) for plan in self._plans]).T
-        others = load.amounts - np.einsum("rg,ng->rn", needs, self._numbers)
+        if weights:
+            self._add_skew(weights)
+        else:
+            self._keep_preferences()
+        needs = np.array([load.need(plan.group) for plan in self._plans]).T
+        heights, tries_all = self._add_load(load, needs, self._numbers, price), tries_all and not self._problem.scores
+        return self._adopt(self._descend(self._numbers, heights, levels=bool(weights), tries_all=tries_all))
+
+    def _add_load(self, load: NodeLoadModel, needs: Floats, tasks: Counts, price: float) -> Callable[[Floats], Floats]:
+        """Set the costs, and return `heights` for the search. `tasks`: those of the problem, as `load` has them."""
+        problem, others = self._problem, load.amounts - np.einsum("rg,ng->rn", needs, tasks)
         problem.loads, problem.price = list(needs), price
         # Of equal moves, the one to the lightest node wins. That gain is too small to pay for a move.
         problem.node_cost = lambda nodes, own, _: load.measure(nodes, others.take(nodes, axis=1) + own, price / 100)
-        problem.limit = np.where(load.usable[:, None], problem.limit, self._numbers)
-        return self._descend(lambda own: load.heights(others + own), tries_all=tries_all)
+        problem.limit[~load.usable] = problem.held[~load.usable]
+        return lambda own: load.heights(others + own)
 
-    def _descend(self, heights: Callable[[Floats], Floats] | None, *, tries_all: bool = False) -> ClusterView | None:
-        levels = heights is None
-        search = LocalSearch(self._problem, self._numbers, STEPS + STEPS_EACH * int(self._numbers.sum()))
-        state, ready = search.state, self._branch.nodes.ready
-        state.floor[~ready, :-1] = self._numbers[~ready]
+    def _keep_preferences(self) -> None:
+        """Forbid the steps that break a weighted term or lower a score. Placement ranks these above the load."""
+        problem, branch = self._problem, self._branch
+        problem.rules += [
+            rule._replace(tier=None) for _, term, rule in problem.list_weighted_rules(problem.rest) if not term.hard
+        ]
+        for at, plan in enumerate(self._plans):
+            if (arriving := read_node_scores(branch, plan.group)) is not None:
+                staying = read_node_scores(branch, plan.group, plan.numbers > 0)
+                problem.scores = problem.scores or (np.zeros(self._numbers.shape), np.zeros(self._numbers.shape))
+                problem.scores[0][:, at], problem.scores[1][:, at] = 0 if staying is None else staying, arriving
+                # Scores that count tasks are out of date after the first step.
+                self._is_exact |= bool(np.any(staying != arriving))
+
+    def _descend(
+        self,
+        start: Counts,
+        heights: Callable[[Floats], Floats] | None,
+        *,
+        levels: bool = False,
+        tries_all: bool = False,
+    ) -> Counts:
+        search = LocalSearch(self._problem, start, STEPS + STEPS_EACH * int(start.sum()))
+        state, staying = search.state, self._find_staying()
+        state.floor[staying, :-1] = start[staying]
+        accepts = partial(self._accepts, state, levels)
+
+        def accepts_swap(source: int, sent: int, target: int, returned: int) -> bool:
+            return accepts([(sent, source, target), (returned, target, source)][: 1 + (returned != state.none)])
+
         if tries_all and not self._is_exact:
             search.finish(search.try_all())
-        search.finish(search.descend(partial(self._accepts, state, levels), heights=heights, starts_first=not levels))
-        counts = state.counts[:, :-1]
+        search.finish(search.descend(accepts_swap, heights=heights, starts_first=bool(heights), accepts_set=accepts))
+        return state.counts[:, :-1]
+
+    def _find_staying(self) -> Flags:
+        """Return the nodes that keep their tasks."""
+        return ~self._branch.nodes.ready
+
+    def _adopt(self, counts: Counts) -> ClusterView | None:
         changed = np.flatnonzero((counts != self._numbers).any(axis=0)).tolist()
         changes = {self._plans[at]: (counts[:, at] - self._numbers[:, at]).astype(np.int64) for at in changed}
         if not changes:
             return None
-        found = self._checked if self._is_exact else _with_changes(self._branch, changes)
+        found = self._checked if self._is_exact else _after(self._branch, changes)
         self.is_refused = found is None
         for plan, change in changes.items() if found is not None else ():
             plan.numbers = plan.numbers + change
         return found
 
-    def _accepts(
-        self, state: LocalSearchState, levels: bool, source: int, sent: int, target: int, returned: int
-    ) -> bool:
+    def _accepts(self, state: LocalSearchState, levels: bool, moves: StepMoves) -> bool:
         """Check what costs too much for all candidates: the rules for each task, and the exact skew."""
-        moves = [each for each in ((sent, source, target), (returned, target, source)) if each[0] != state.none]
-        for at, old, new in moves:
-            plan, held = self._plans[at], state.counts.item(old, at)
+        for number, (at, old, new) in enumerate(moves):
+            plan, held = self._plans[at], state.counts.item(old, at) - moves[:number].count((at, old, new))
             if not plan.may_leave(old, held):
                 state.floor[old, at] = held
                 return False
             if not (plan.is_flat or plan.skew.changes(state.counts[:, at].astype(np.int64), old)[1][new]):
                 return False
-        if levels and not self._is_worth_levelling(state, moves):
-            return False
+        return (not levels or self._is_worth_levelling(state, moves)) and self._check_exactly(moves)
+
+    def _check_exactly(self, moves: StepMoves) -> bool:
+        """In an exact search, make the step on the branch if all rules and scores allow it."""
         if not self._is_exact:
             return True
-        changes = {self._plans[at]: 1 * (state.nodes == new) - (state.nodes == old) for at, old, new in moves}
-        found = _with_changes(self._checked, changes)
-        self._checked = found or self._checked
-        return found is not None
+        before, nodes, changes = self._checked, np.arange(len(self._numbers)), dict[ServicePlan, Ints]()
+        for at, old, new in moves:
+            changes[self._plans[at]] = changes.get(self._plans[at], 0) + 1 * (nodes == new) - (nodes == old)
+        if (after := _after(before, changes)) is None:
+            return False
+        for at, old, new in moves if self._problem.scores else ():
+            group = self._plans[at].group
+            held = before.nodes.tasks_of(group.service)
+            here, there = read_node_scores(before, group, nodes == old), read_node_scores(after, group, nodes == new)
+            if here is not None and there is not None and there[new] < here[old] and held[old] <= held[new] + 1:
+                return False
+        self._checked = after
+        return True
 
-    def _is_worth_levelling(self, state: LocalSearchState, moves: Sequence[tuple[int, int, int]]) -> bool:
-        """Return whether a swap levels enough. Between two full nodes, no task is restarted without a gain."""
+    def _is_worth_levelling(self, state: LocalSearchState, moves: StepMoves) -> bool:
+        """Return whether a step levels enough. Between two full nodes, no task is restarted without a gain."""
         gains = [self._plans[at].is_gain(state.counts[:, at].astype(np.int64), old, new) for at, old, new in moves]
         fits = ((state.used[:, new] + state.need[:, at] <= state.free[:, new]).all() for at, _, new in moves)
         move_anyway = (state.counts[old, at] > self._plans[at].start[old] for at, old, _ in moves)
-        return len(moves) > 1 and (all(gains) or (any(gains) and (any(fits) or any(move_anyway))))
+        return all(gains) or (any(gains) and (any(fits) or any(move_anyway)))
 
 
-def _find_room(plan: ServicePlan, branch: ClusterView) -> Ints:
-    """Return the room of each node for tasks of the plan. A node that lacks only resources or a port may swap one."""
-    room, nodes = capacity_for(branch, plan.group, plan.tiers), branch.nodes
-    swaps = nodes.ready & ~nodes.on_hold & (room == 0)
-    if swaps.any():
-        lacking = np.zeros(len(nodes), np.bool_)
-        for refusal in branch.refusals(plan.group):
-            if refusal.plugin in ("resources", "host-ports"):
-                lacking |= refusal.mask
-            else:
-                swaps &= ~refusal.mask
-        room = room + (swaps & lacking)
-    return room
+def read_node_scores(view: ClusterView, group: Group, leaving: Flags | None = None) -> Floats | None:
+    """Return the scores that no rule or guard has; None without any. `leaving`: nodes that lose one task before."""
+    view = view if leaving is None else view.after(Placement.of(group.id, -leaving.astype(np.int64)))
+    parts = [part for part in view.score_parts(group) if part.kind in ("", "nodes")]
+    return merge_scores(parts, len(view.nodes)).round(9) if parts else None
 
 
-def _with_changes(branch: ClusterView, changes: Mapping[ServicePlan, Ints]) -> ClusterView | None:
-    """Return the branch with more and fewer tasks; None if they do not fit. Tasks may wait for others to leave."""
-    waiting = {}
-    for plan, change in changes.items():
-        if (change > capacity_for(branch, plan.group, plan.tiers)).any():
-            waiting[plan] = change
-        branch = branch.after(Placement.of(plan.group.id, np.minimum(change, 0) if plan in waiting else change))
-    for plan, change in waiting.items():
-        if (change > capacity_for(branch, plan.group, plan.tiers)).any():
-            return None
-        branch = branch.after(Placement.of(plan.group.id, np.maximum(change, 0)))
-    return branch
+def _after(branch: ClusterView, changes: Mapping[ServicePlan, Ints]) -> ClusterView | None:
+    return RunningProblem.after_changes(branch, [(plan.group, change) for plan, change in changes.items()])

@@ -14,13 +14,19 @@ many tasks, and none elsewhere; giving it to these nodes first is the exact mini
 Domains are levelled in the same way, outermost first. Each undecided domain is solved for both `top` and `top - 1`, and
 those that save the most moves get `top`. This is exact, too: the choice for one domain does not change the cost of
 another.
+
+A limit on a domain becomes bounds of its nodes: the balanced numbers of the domain when it is full. With fewer tasks,
+no node of it would get more than these.
 """
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
 
 from swarmlab.plugin import Counts, Flags, Ints, level
+
+from .skew import codes_of_pairs
 
 
 class ServiceDistribution(NamedTuple):
@@ -29,12 +35,14 @@ class ServiceDistribution(NamedTuple):
     have: Ints
     #: Minimum number of tasks: those that cannot move, which on excluded nodes are all.
     low: Ints
-    #: Maximum number of tasks, >= `have`.
+    #: Maximum number of tasks.
     high: Ints
     #: Tasks of all other services. The node with fewer of them wins a tie.
     others: Ints
     #: Codes of the domains to spread over, outermost first.
     levels: tuple[Counts, ...] = ()
+    #: Codes of domains, and the most tasks in each.
+    limits: Sequence[tuple[Ints, Ints]] = ()
 
 
 def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
@@ -45,8 +53,14 @@ def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
     """
     if not len(tasks.have):
         return tasks.have
-    total = min(int(tasks.have.sum()) + further, int(tasks.high.sum()))
-    return _solve(tasks, np.arange(len(tasks.have)), total, 0).numbers
+    total, tasks = int(tasks.have.sum()) + further, tasks._replace(high=tasks.high.copy())
+    for codes, most in sorted(tasks.limits, key=lambda limit: -len(limit[1])):
+        for domain in np.flatnonzero(np.minimum(np.bincount(codes, tasks.high), total) > most).tolist():
+            nodes = np.flatnonzero(codes == domain)
+            tasks.high[nodes] = _solve(tasks, nodes, int(most[domain]), 0).numbers
+    if tasks.high.sum() < tasks.have.sum():  # Only domains that overlap can take too much. They are for the search.
+        return tasks.have
+    return _solve(tasks, np.arange(len(tasks.have)), min(total, int(tasks.high.sum())), 0).numbers
 
 
 def moves_between(have: Ints, numbers: Ints) -> int:
@@ -130,6 +144,20 @@ def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
     sources = sorted([(-height, at) for at, old, new in nodes for height in range(old, new, -1)])
     targets = sorted([(height, at) for at, old, new in nodes for height in range(old, new)])
     return [(source, target) for (_, source), (_, target) in zip(sources, targets, strict=False)]
+
+
+def match_steps(have: Ints, numbers: Ints, domains: Sequence[Ints | Counts]) -> list[tuple[int, int]]:
+    """Return `balancing_steps` within the first of the domains, and within as many of the others as have a target."""
+    branches, steps, have = [domains[0].astype(np.int64)], list[tuple[int, int]](), have.copy()
+    for domain in sorted(domains[1:], key=np.max):
+        branches.append(codes_of_pairs(branches[-1], domain.astype(np.int32)))
+    for codes in reversed(branches):
+        for branch in np.unique(codes[have > numbers]).tolist():
+            for source, target in balancing_steps(have, np.where(codes == branch, numbers, have)):
+                have[source] -= 1
+                have[target] += 1
+                steps.append((source, target))
+    return steps
 
 
 def count_levelling_moves(have: Ints | Counts, numbers: Ints | Counts) -> int:

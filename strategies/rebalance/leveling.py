@@ -6,7 +6,7 @@ but each move restarts a task. Nodes also have limited room, some tasks must not
 **The idea.** The tasks of a service are equal, so a plan is only the number of tasks that each node ends with.
 `ServicePlan` finds these numbers first, and names tasks last:
 
-1. Each node gets bounds. `high` is its tasks plus those that it has room for; `low` is its tasks that must stay.
+1. Nodes and domains get bounds from `RunningProblem`: `high` is what they have room for, `low` what must stay.
 2. `level_counts` returns the most level numbers within the bounds that need the fewest moves.
 3. `balancing_steps` turns the difference into steps from the fullest node to the emptiest. The plan ends before the
    first step that lowers the excess (`ServiceSkew`) by too little to be worth a move.
@@ -32,24 +32,31 @@ import numpy as np
 from swarmlab.plugin import (
     ClusterView,
     Counts,
-    DomainRule,
     Flags,
     Group,
     Ints,
     NodeId,
     NodeTable,
+    Placement,
+    RunningProblem,
     ServiceView,
     TaskView,
     spread_keys,
 )
 
-from .level_counts import ServiceDistribution, balancing_steps, count_levelling_moves, level_counts, moves_between
+from .level_counts import (
+    ServiceDistribution,
+    balancing_steps,
+    count_levelling_moves,
+    level_counts,
+    match_steps,
+    moves_between,
+)
+from .measured_load import MeasuredRoom
 from .node_load import free_resources, needed_resources
 from .refusal_texts import format_count, format_names, shortage
 from .skew import ServiceSkew, codes_of_pairs
 
-#: Filters that refuse a node for lack of room, or refuse moves to it for a time.
-ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "topology-spread", "moves"})
 _NEWEST_FIRST = attrgetter("age", "id")
 
 
@@ -109,6 +116,7 @@ class ServicePlan:
         all_tasks: Tasks of all services on each node; of two equal nodes, the one with fewer wins.
         least_gain: Minimum gain of a move, for a cluster of one task.
         reserves: See `find_reserves`.
+        measured: The room by measured usage, if that counts.
     """
 
     def __init__(
@@ -120,14 +128,13 @@ class ServicePlan:
         all_tasks: Counts,
         least_gain: float,
         reserves: Mapping[str, Ints],
+        measured: MeasuredRoom | None,
     ) -> None:
-        self._reserves = reserves
+        self._reserves, self._measured = reserves, measured
         self.service, self.group, self.tasks = service, group, tasks
         self._state, self._all_tasks, self._least_gain = state, all_tasks, least_gain
         #: Ranked choice that each node belongs to, or domain of hard spread. Each is levelled separately.
-        self.tiers = state.ranks(group)
-        if (domains := state.move_domains(group)).any():
-            self.tiers = self.tiers * (int(domains.max()) + 1) + domains
+        self.tiers = RunningProblem.find_tiers(state, group)
         self._has_tiers = bool(np.count_nonzero(self.tiers))
         self._preferences = state.spread_preferences(group)
         #: Tasks on each node, at the start and planned.
@@ -135,6 +142,8 @@ class ServicePlan:
         #: Why all tasks stay where they are; empty if they need not.
         self.forbidden = ""
         self._why = ""
+        #: The result of `moves`, if a search has chosen single tasks.
+        self.chosen: list[tuple[TaskView, int, int]] = []
 
     @cached_property
     def is_flat(self) -> bool:
@@ -162,13 +171,18 @@ class ServicePlan:
         """Skew of the service over the suited nodes."""
         return self._skew_over(self.suited)
 
+    @property
+    def branches(self) -> list[Ints]:
+        """The branch of each node for each spread preference."""
+        return [] if self.is_flat else self.skew.branches
+
     def _skew_over(self, usable: Flags) -> ServiceSkew:
         return ServiceSkew(usable, self._levels, self.tiers if self._has_tiers else None)
 
     @property
     def has_moves(self) -> bool:
         """Whether any task leaves its node."""
-        return self.numbers is not self.start and bool(np.count_nonzero(self.numbers != self.start))
+        return bool(self.chosen or (self.numbers is not self.start and np.count_nonzero(self.numbers != self.start)))
 
     @property
     def settles(self) -> bool:
@@ -192,18 +206,26 @@ class ServicePlan:
 
         The plan always begins with the numbers at the start, so that no task moves twice.
         """
-        if self.forbidden or self._is_balanced(branch):
+        if self.forbidden or self._is_level():
             return False
-        most = np.maximum(self.start, self._max_tasks(branch))
-        numbers = self._balance(self._distribution._replace(high=most))
-        changed = bool((numbers != self.numbers).any())
-        self.numbers = numbers if changed else self.numbers
-        return changed
+        bounds = self._find_bounds(branch)
+        for _ in range(2):
+            now = bounds._replace(have=self.numbers, low=np.minimum(bounds.low, self.numbers))
+            if not moves_between(self.numbers, self._drop_low_gains(self.numbers, self._solve(now))):
+                break
+            change = self._balance(bounds) - self.numbers
+            if change.any() and RunningProblem.after_changes(branch, [(self.group, change)]) is not None:
+                self.numbers = self.numbers + change
+                return True
+            # The bounds have no model of some rule. They get one more try with the room that there is now.
+            bounds = bounds._replace(high=np.minimum(bounds.high, self.numbers + branch.move_capacity(self.group)))
+        return False
 
     def moves(self) -> Iterator[tuple[TaskView, int, int]]:
         """Yield each task that moves, with its source and target: those of the fullest nodes first."""
         gone, ids = dict[int, int](), self._state.nodes.ids
-        for source, target in self._match_steps(self.start, self.numbers):
+        yield from self.chosen
+        for source, target in () if self.chosen else self.match_steps(self.start, self.numbers):
             gone[source] = gone.get(source, 0) + 1
             yield self.tasks.movable(ids[source])[gone[source] - 1], source, target
 
@@ -233,26 +255,29 @@ class ServicePlan:
         fewest = self._solve(self._distribution._replace(low=low, high=high))
         return min(moves_between(self.start, fewest), moves_between(self.start, self.numbers))
 
-    def _max_tasks(self, branch: ClusterView) -> Ints:
-        """Return `max_tasks` without the reserves of small nodes."""
-        most = max_tasks(branch, self.group, self.tiers)
-        for kind, reserve in self._reserves.items():
-            if need := needed_resources(self.group)[kind]:
-                room = np.maximum(free_resources(branch.nodes, kind) - reserve, 0) // need
-                most = np.minimum(most, branch.nodes.tasks_of(self.service.id) + room)
-        return most
+    def _state_problem(self, branch: ClusterView) -> RunningProblem:
+        return RunningProblem.of_running(
+            [self.group], branch, self.numbers.astype(np.int32)[:, None], keeps_tiers=False
+        )
 
-    def _is_balanced(self, branch: ClusterView) -> bool:
+    def _find_bounds(self, branch: ClusterView) -> ServiceDistribution:
+        """Return the distribution at the start, with the bounds on a branch that has the plan so far."""
+        problem, others = self._state_problem(branch), self._distribution.others
+        if self._measured is not None:
+            self._measured.restrict(problem, self.start[:, None])
+        for kind, reserve in self._reserves.items():
+            need = float(needed_resources(self.group)[kind])
+            problem.add_resources(np.array([[need]]), (free_resources(problem.rest.nodes, kind) - 1.0 * reserve)[None])
+        if any(part.kind != "pod" for part in branch.score_parts(self.group)):  # They break ties first, as in `spread`.
+            others = others + (others.max() + 1) * np.unique(-branch.scores(self.group), return_inverse=True)[1]
+        low, high, limits = problem.find_bounds()
+        low = np.maximum(low, self._distribution.low)
+        return self._distribution._replace(low=low, high=high, others=others, limits=limits)
+
+    def _is_level(self) -> bool:
         if self.is_flat and not np.count_nonzero(self.numbers > 1):
             return True
-        now = branch.nodes.tasks_of(self.service.id).astype(np.int64)
-        suited = now[self.suited]
-        if self.is_flat and (not len(suited) or np.ptp(suited) <= 1):
-            return True
-        low = np.minimum(self._distribution.low, now)
-        high = self._max_tasks(branch)
-        distribution = self._distribution._replace(have=now, low=low, high=high)
-        return not moves_between(now, self._drop_low_gains(now, self._solve(distribution)))
+        return self.is_flat and bool(not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
 
     def _balance(self, distribution: ServiceDistribution) -> Ints:
         """Return the balanced numbers. No more tasks leave a node than may move."""
@@ -263,7 +288,8 @@ class ServicePlan:
             for at in np.flatnonzero(numbers < self.start).tolist():
                 staying = int(self.start[at]) - len(self.tasks.movable(ids[at]))
                 if staying > numbers[at]:
-                    low[at], has_raised_low = staying, True
+                    low[at] = self._distribution.low[at] = staying
+                    has_raised_low = True
             if not has_raised_low:
                 return numbers
 
@@ -279,6 +305,10 @@ class ServicePlan:
                 have=np.where(inside, distribution.have, 0),
                 low=np.where(inside, distribution.low, 0),
                 high=np.where(inside, distribution.high, 0),
+                limits=[
+                    (codes, most - np.bincount(codes, numbers * ~inside).astype(np.int64))
+                    for codes, most in distribution.limits
+                ],
             )
             further = min(missing, int((part.high - part.have).sum()))
             numbers[inside] = level_counts(part, further)[inside]
@@ -290,7 +320,7 @@ class ServicePlan:
         if not self._least_gain:
             return numbers
         now = have.copy()
-        for source, target in self._match_steps(have, numbers):
+        for source, target in self.match_steps(have, numbers):
             # The number of tasks in the cluster is a factor of both gain and cost.
             if -self.change(now, source, target) * self.weight(1) < self._least_gain:
                 break
@@ -298,59 +328,41 @@ class ServicePlan:
             now[target] += 1
         return now
 
-    def _match_steps(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-        if self._preferences == self.group.preferences:
-            return self._match_in_tiers(have, numbers)
-        # No single move of a pod may make its spread worse. So it stays in the narrowest domain that has a target.
-        branches, steps, have = [self.tiers], list[tuple[int, int]](), have.copy()
-        for domains in self._levels:
-            branches.append(codes_of_pairs(branches[-1], domains))
-        for codes in reversed(branches):
-            for branch in np.unique(codes[have > numbers]).tolist():
-                for source, target in balancing_steps(have, np.where(codes == branch, numbers, have)):
-                    have[source] -= 1
-                    have[target] += 1
-                    steps.append((source, target))
-        return steps
-
-    def _match_in_tiers(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-        if not self._has_tiers:
-            return balancing_steps(have, numbers)
-        steps = []
-        for tier in np.unique(self.tiers).tolist():
-            inside = self.tiers == tier
-            steps += balancing_steps(np.where(inside, have, 0), np.where(inside, numbers, 0))
-        return steps
+    def match_steps(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
+        """Return the source and the target of each move that leads to these numbers."""
+        domains = [*RunningProblem.list_domains(self._state, self.group)]
+        if self._preferences != self.group.preferences:  # No single move of a pod may make its spread worse.
+            domains += self._levels
+        if domains or self._has_tiers:
+            return match_steps(have, numbers, (self.tiers, *domains))
+        return balancing_steps(have, numbers)
 
     def reason(self, final: ClusterView) -> str:
         """Return why the service is not balanced in `final`, after all moves; empty if it is balanced."""
         if self._why:
             return self._why
-        nodes = final.nodes
-        refusals = final.refusals(self.group)
-        short = np.zeros(len(nodes), np.bool_)
-        unsuitable = np.zeros(len(nodes), np.bool_)
-        for refusal in refusals:
-            (short if refusal.plugin in ROOM_FILTERS else unsuitable)[refusal.mask] = True
-        room = max_tasks(final, self.group, self.tiers)
-        suited = nodes.ready & ((self.numbers > 0) | (room > 0) | ((short | nodes.on_hold) & ~unsuitable))
+        nodes, refusals, suited = (
+            final.nodes,
+            final.refusals(self.group),
+            self.suited | (self.numbers > 0) & final.nodes.ready,
+        )
         if self._skew_over(suited).widest_gap(self.numbers) <= 1:
             return ""
-        full = suited & (self.numbers >= room) & (self.numbers < self.numbers[suited].max())
+        room, bounds = self._state_problem(final).find_bounds()[1], self._find_bounds(final)
+        full = suited & (final.move_capacity(self.group) == 0) & (self.numbers < self.numbers[suited].max())
         texts = [text for text in (shortage(refusal, full, nodes) for refusal in refusals) if text]
         held = np.flatnonzero(full & nodes.on_hold).tolist()
         if held:
             were = "was" if len(held) == 1 else "were"
             texts.append(f"{format_names(nodes.hostnames[at] for at in held)} {were} lost several times lately")
-        spared = (
-            (self.numbers < room) & (self.numbers >= self._max_tasks(final)) & (self.numbers < self.numbers.max() - 1)
-        )
+        spared = (self.numbers < room) & (self.numbers >= bounds.high) & (self.numbers < self.numbers.max() - 1)
         if names := [nodes.hostnames[at] for at in np.flatnonzero(spared).tolist()]:
-            texts.append(f"another task would make {format_names(names)} much fuller than the larger nodes")
+            how = "too full, by measured usage" if self._measured else "much fuller than the larger nodes"
+            texts.append(f"another task would make {format_names(names)} {how}")
         if self.tasks.pending:
             texts.append(f"{format_count(self.tasks.pending, 'task')} without a node yet")
         if not texts and self._least_gain:
-            distribution = self._distribution._replace(have=self.numbers, high=room)
+            distribution = bounds._replace(have=self.numbers)
             if moves_between(self.numbers, self._solve(distribution)):
                 return "what is left to gain is less than what the moves cost"
         fullest = np.argsort(-self.numbers, kind="stable")[: np.count_nonzero(self.numbers)].tolist()
@@ -358,37 +370,12 @@ class ServicePlan:
         return why or "no move makes it more even"
 
 
-def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
-    """Return how many more tasks of the group each node accepts by moves; 0 for flapping and unavailable nodes.
-
-    A worse choice accepts none while a better one has room for a single task.
-    """
-    nodes, has_tiers = branch.nodes, np.count_nonzero(tiers)
-    # Moves within the domains of hard spread use none of their room.
-    is_within = has_tiers and branch.move_domains(group).any()
-    room = branch.capacity_without_affinity(group) if is_within else branch.capacity(group)
-    room = np.where(nodes.ready & ~nodes.on_hold, room, 0)
-    if has_tiers:
-        room = np.where(branch.capacity(branch.group_of(group.service)) > 0, room, 0)
-    return room
-
-
-def keep_in_domains(group: int, domains: Ints, tasks: Ints | Counts) -> list[DomainRule]:
-    """Return the rules of a search by which no task of a group changes its domain."""
-    if not domains.any():
-        return []
-    return [DomainRule("over", domains, [], [group], 1, -np.bincount(domains, tasks).astype(np.int64))]
-
-
-def max_tasks(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
-    """Return the maximum number of tasks of the group on each node: the current ones plus its capacity."""
-    return branch.nodes.tasks_of(group.service).astype(np.int64) + capacity_for(branch, group, tiers)
-
-
 def unsuitable_nodes(view: ClusterView, group: Group) -> Flags:
-    """Return the nodes that are refused for another reason than lack of room."""
+    """Return the nodes that take no task of the group even if they have room, its partners, and none of its tasks."""
     mask = np.zeros(len(view.nodes), np.bool_)
+    if any(refusal.kind in ("", "apart") for refusal in view.refusals(group)) and view.pod_preferences(group) is None:
+        view = view.after(Placement.of(group.id, -view.nodes.tasks_of(group.service)))
     for refusal in view.refusals(group):
-        if refusal.plugin not in ROOM_FILTERS:
+        if refusal.is_fixed or refusal.kind in ("", "apart"):
             mask |= refusal.mask
     return mask

@@ -13,6 +13,7 @@ from swarmlab.plugin import (
     Move,
     Moves,
     NodeId,
+    Placement,
     ServiceId,
     ServiceView,
     TaskId,
@@ -25,15 +26,13 @@ from swarmlab.plugin import (
 )
 
 from .level_counts import balancing_steps
-from .leveling import ServiceTasks, capacity_for
+from .leveling import ServiceTasks
 from .refusal_texts import format_count, shortage
 
 #: Service label that controls whether tasks return to a better ranked choice: `true` or `false`.
 RETURN = "swarmlab.rebalance.return"
 #: Maximum number of passes over tasks that make room for each other.
 PASSES = 8
-#: Part of the cause of a pod that breaks its hard spread.
-SPREAD = ": topology-spread: "
 
 
 class MisplacedTasks(NamedTuple):
@@ -48,6 +47,8 @@ class MisplacedTasks(NamedTuple):
     most: int
     #: Whether the service lets them move.
     allowed: bool = True
+    #: Whether they are pods that break their hard spread.
+    breaks_spread: bool = False
 
 
 def find_violations(plan: "RestoringPlan") -> Iterator[MisplacedTasks]:
@@ -57,7 +58,8 @@ def find_violations(plan: "RestoringPlan") -> Iterator[MisplacedTasks]:
         found.setdefault(violation.service_id, {}).setdefault(violation.task_id, violation)
     for service, broken in found.items():
         causes = {task: f"{broken[task].hostname}: {_words(broken[task])}" for task in broken}
-        yield MisplacedTasks(plan.view.services[service], causes, plan.state.nodes.ready, -1)
+        is_spread = any(each.kind == "spread" for each in broken.values())
+        yield MisplacedTasks(plan.view.services[service], causes, plan.state.nodes.ready, -1, breaks_spread=is_spread)
 
 
 def find_returns(plan: "RestoringPlan", default: bool) -> Iterator[MisplacedTasks]:
@@ -144,11 +146,11 @@ class RestoringPlan:
             if not restored:
                 break
             # Several empty domains take only as many pods in one pass as the skew allows. No task moves twice.
-            passes += not any(SPREAD in cause for misplaced in restored for cause in misplaced.causes.values())
+            passes += not any(misplaced.breaks_spread for misplaced in restored)
 
     def _restore(self, misplaced: MisplacedTasks) -> bool:
         """Move misplaced tasks of one service. Return whether any of them moves."""
-        service, causes, open_, most, allowed = misplaced
+        service, causes, open_, most, allowed, _ = misplaced
         state, nodes = self.state, self.state.nodes
         tasks = [task for task in map(self.view.task, sorted(causes)) if task is not None and task.id not in self.moved]
         movable = self.tasks_of(service)
@@ -163,9 +165,13 @@ class RestoringPlan:
         free.sort(key=lambda task: (task.age, task.id))
         group = self.view.group_of(service.id, len(free))
         places = {task.id: place for task in free if (place := nodes.index(task.node_id)) is not None}
-        left = np.zeros(len(nodes), np.bool_)
-        left[[*places.values()]] = True
-        added = _spread(group, state, np.where(open_ & ~left, capacity_for(state, group, state.ranks(group)), 0))
+        leaving = np.bincount([*places.values()], minlength=len(nodes))
+        # The rules of pods must also hold while the old ones run.
+        left, rest = (
+            leaving > 0,
+            state if state.pod_preferences(group) else state.after(Placement.of(group.id, -leaving)),
+        )
+        added = _spread(group, state, rest.move_capacity(group) * (open_ & ~left))
         moves = self._pair(free[: int(added.sum())], places, added, causes)
         after = state.after(Moves(moves=moves)) if moves else state
         if not allowed:
@@ -181,7 +187,7 @@ class RestoringPlan:
         if short:
             # If none of them has room, every refused node counts.
             full = open_ & nodes.ready & ~left
-            texts = [shortage(refusal, full, nodes) for refusal in state.refusals(group)]
+            texts = [shortage(refusal, full, nodes) for refusal in rest.refusals(group)]
             lacking = "; ".join(text for text in texts if text) or "no node has room"
             self.keep(service, f"{_cause(causes, tasks)}, but there is no room for {short} of them: {lacking}")
         self.moved |= {move.task: move for move in moves}

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from swarmlab.plugin import NodeTable
 
 from .leveling import ServicePlan
+from .measured_load import MeasuredLoad
 from .memory_load import MemoryLoad
 from .node_load import free_resources, needed_resources, total_resources
 from .refusal_texts import format_count
@@ -13,7 +14,8 @@ from .refusal_texts import format_count
 class MoveReasons:
     """Reasons of the moves of a plan, service by service. The loads include the arrivals of earlier services."""
 
-    def __init__(self, nodes: NodeTable, memory: MemoryLoad) -> None:
+    def __init__(self, nodes: NodeTable, memory: MemoryLoad, measured: MeasuredLoad | None) -> None:
+        self._measured = measured
         self._names, self._memory, self._tasks = nodes.hostnames, memory, nodes.tasks.tolist()
         #: {kind: (total, free) of each node}
         self._amounts = {
@@ -28,7 +30,12 @@ class MoveReasons:
         reasons, rest = [], f"; {name} stays level" if plan.service.replicas > 1 else ""
         for source, target in steps:
             have, there = numbers.item(source), numbers.item(target)
-            if have > there + 1 if plan.is_flat else plan.change(numbers, source, target) < 0:
+            hot = self._measured and self._measured.describe(source, target)
+            if hot:
+                reasons.append(hot)
+            elif self._measured and (hot := self._measured.describe(target, source)):
+                reasons.append(f"changes places with a busier task: {hot}")
+            elif have > there + 1 if plan.is_flat else plan.change(numbers, source, target) < 0:
                 reasons.append(
                     f"{names[source]} has {format_count(have, 'task')} of {name}, {names[target]} has {there}"
                 )

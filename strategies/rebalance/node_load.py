@@ -3,12 +3,14 @@
 A node's *distance* is its share of a resource minus the cluster's share, divided by a scale. For memory, which
 `MemoryLoad` finds, the scale is the cluster's share. For reserved CPUs and generic kinds, it is the cluster's highest
 share of any resource, so that a few small reservations do not outweigh memory. The *excess* of a node is the sum of the
-squares of the distances beyond the slack.
+squares of the distances beyond the slack. `measured_load` has the other source of loads.
 """
+
+from abc import ABC, abstractmethod
 
 import numpy as np
 
-from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable
+from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, TaskView
 
 from .memory_load import MemoryLoad
 
@@ -20,28 +22,13 @@ LEAST_SCALE = 0.5
 SMALL_NODE_MARGIN = 0.2
 
 
-class NodeLoadModel:
-    """Loads of the nodes. The cluster's shares are those of the usable nodes, and no move between them changes these.
+class NodeLoadModel(ABC):
+    """Loads of the nodes, and their cost. The cluster's means are those of the usable nodes, which no move changes."""
 
-    Args:
-        nodes: Node table.
-        usable: Nodes that count.
-        slack: Allowed distance from the mean, >= 0.
-        memory: Source of the memory of nodes and tasks.
-        taken: Memory that the tasks of each node take.
-    """
-
-    def __init__(self, nodes: NodeTable, usable: Flags, slack: float, memory: MemoryLoad, taken: Floats) -> None:
-        self.usable, self._memory, self._slack = usable, memory, slack
-        devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
-        self._kinds = ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
-        sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
-        #: What the tasks of each node take: a row for memory, and one for each other kind.
-        self.amounts: Floats = np.array([taken, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
-        counts = usable & (sizes > 0)
-        means = (self.amounts * counts).sum(axis=1) / np.maximum((sizes * counts).sum(axis=1), 1.0)
-        scales = np.array([max(means[0], 1e-18), *[max(LEAST_SCALE, *means)] * len(self._kinds)])[:, None]
-        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * means[:, None] / scales
+    def __init__(self, usable: Flags, amounts: Floats) -> None:
+        self.usable = usable
+        #: What the tasks of each node take, with a row for each kind.
+        self.amounts = amounts
         #: Number of usable nodes, at least 1.
         self.width = max(1, int(usable.sum()))
         self._excess = self.measure(np.arange(len(usable)), self.amounts)
@@ -56,21 +43,17 @@ class NodeLoadModel:
         """Excess of the node that has most."""
         return float(self._excess.max(initial=0.0))
 
+    @abstractmethod
     def heights(self, amounts: Floats) -> Floats:
-        """Return the sum of the distances of each node with these amounts."""
-        found: Floats = (amounts * self._factors - self._offsets).sum(axis=0)
-        return found
+        """Return how far each node is above the mean with these amounts."""
 
+    @abstractmethod
     def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
-        """Return the excess of these nodes with these amounts, plus `within` x the squares of the whole distances."""
-        distances = np.abs(amounts * self._factors.take(nodes, axis=1) - self._offsets.take(nodes, axis=1))
-        found: Floats = (np.maximum(distances - self._slack, 0.0) ** 2 + within * distances**2).sum(axis=0)
-        return found
+        """Return the excess of these nodes with these amounts, plus `within` x a term that has no slack."""
 
-    def need(self, group: Group) -> Floats:
-        """Return what one task of the group adds to `amounts`."""
-        amounts = needed_resources(group)
-        return np.array([self._memory.of_task(group), *(amounts.get(kind, 0) for kind in self._kinds)], np.float64)
+    @abstractmethod
+    def need(self, group: Group, task: TaskView | None = None) -> Floats:
+        """Return what a task of the group adds to `amounts`."""
 
     def changes(self, needs: Floats, sources: Ints, targets: Ints) -> Floats:
         """Return the change of the excess with each of some moves that are made one after the other."""
@@ -78,7 +61,7 @@ class NodeLoadModel:
         nodes = np.stack((sources, targets), axis=1).ravel()
         order = nodes.argsort(kind="stable")
         nodes = nodes[order]
-        added = needs.reshape(-1, 1 + len(self._kinds)).T.repeat(2, axis=1)[:, order] * np.where(order % 2, 1.0, -1.0)
+        added = needs.reshape(-1, len(self.amounts)).T.repeat(2, axis=1)[:, order] * np.where(order % 2, 1.0, -1.0)
         first = np.diff(nodes, prepend=-1) > 0
         total = added.cumsum(axis=1)
         total -= (total - added)[:, first][:, first.cumsum() - 1]
@@ -86,6 +69,43 @@ class NodeLoadModel:
         found: Floats = np.zeros(len(nodes))
         found[order] = (after - np.where(first, self._excess[nodes], np.roll(after, 1))) / self.width
         return found[::2] + found[1::2]
+
+
+class ReservedLoad(NodeLoadModel):
+    """Loads by memory and reservations. `amounts` has a row for memory, and one for each other kind.
+
+    Args:
+        nodes: Node table.
+        usable: Nodes that count.
+        slack: Allowed distance from the mean, >= 0.
+        memory: Source of the memory of nodes and tasks.
+        taken: Memory that the tasks of each node take.
+    """
+
+    def __init__(self, nodes: NodeTable, usable: Flags, slack: float, memory: MemoryLoad, taken: Floats) -> None:
+        self._memory, self._slack = memory, slack
+        devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
+        self._kinds = ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
+        sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
+        amounts = np.array([taken, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
+        counts = usable & (sizes > 0)
+        means = (amounts * counts).sum(axis=1) / np.maximum((sizes * counts).sum(axis=1), 1.0)
+        scales = np.array([max(means[0], 1e-18), *[max(LEAST_SCALE, *means)] * len(self._kinds)])[:, None]
+        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * means[:, None] / scales
+        super().__init__(usable, amounts)
+
+    def heights(self, amounts: Floats) -> Floats:
+        found: Floats = (amounts * self._factors - self._offsets).sum(axis=0)
+        return found
+
+    def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
+        distances = np.abs(amounts * self._factors.take(nodes, axis=1) - self._offsets.take(nodes, axis=1))
+        found: Floats = (np.maximum(distances - self._slack, 0.0) ** 2 + within * distances**2).sum(axis=0)
+        return found
+
+    def need(self, group: Group, task: TaskView | None = None) -> Floats:  # noqa: ARG002
+        amounts = needed_resources(group)
+        return np.array([self._memory.of_task(group), *(amounts.get(kind, 0) for kind in self._kinds)], np.float64)
 
 
 def find_reserves(nodes: NodeTable) -> dict[str, Ints]:

@@ -2,7 +2,6 @@
 
 import math
 from functools import partial
-from itertools import starmap
 
 from swarmlab.plugin import (
     SECOND,
@@ -11,12 +10,10 @@ from swarmlab.plugin import (
     PluginError,
     ServiceId,
     Trigger,
-    UnmovedService,
 )
 
 from ..spread import Spread
-from .balance_plan import DIGITS, BalancePlan, BalanceRules
-from .hot_nodes import HotNodeRelief
+from .balance_plan import BalancePlan, BalanceRules
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
 from .node_load import LEAST_SCALE
 
@@ -36,9 +33,11 @@ class Rebalance(Spread):
        keep one task more, it is one that saves a move, or else the one with the fewest tasks in all.
     4. Tasks move and swap until the nodes have equal shares of memory, CPU and each generic kind, as long as every
        service stays as level as it is. Memory is measured, else reserved, else by the number of tasks. All tasks count,
-       also those that may not move.
+       also those that may not move. No such move lowers a score or breaks a weighted term.
 
     If that would raise the imbalance of nodes of unequal size, only moves that lower it are made for 3 and 4.
+
+    Tasks that a term keeps together move as one.
 
     A node that accepts no new tasks (paused, drained, down) keeps its tasks, except for 1. The newest tasks of a
     crowded node move, because they lose least. The plan says where tasks end; the rebalancer finds the order of the
@@ -52,7 +51,7 @@ class Rebalance(Spread):
         give_back: Tasks return to better choices unless the service's label forbids it.
         min_age_seconds: Younger tasks do not move; 0: no limit.
         local_volumes: No effect: the label `swarmlab.rebalance.allow` of a service decides.
-        usage: "on": hot nodes are relieved by measured CPU and memory, in place of 4; "auto": only in a simulated
+        usage: "on": the loads of 4 are measured CPU and memory, and overload outweighs 3; "auto": only in a simulated
             workload with usage; "off": never.
     """
 
@@ -102,32 +101,13 @@ class Rebalance(Spread):
         if trigger.kind != "repair":
             restored.restore(partial(find_returns, default=self._give_back))
         # This also holds while samples are missing, or a balance of reservations would undo the moves.
-        by_usage = view.usage_source in self._usage_sources and self._rules.overall > 0
-        plan = BalancePlan(restored, self._rules._replace(overall=0.0) if by_usage else self._rules)
-        # Single replicas are always level, and plans by usage are frequent.
-        if trigger.kind != "repair" and not (by_usage and all(one.replicas < 2 for one in view.services.values())):
+        by_usage = view.usage_source in self._usage_sources and self._rules.overall > 0 and trigger.kind != "repair"
+        plan = BalancePlan(restored, self._rules, by_usage=by_usage)
+        if trigger.kind != "repair":
             plan.level()
         if trigger.kind not in ("repair", "drift"):
             plan.keep_loading_services()
-        moves = plan.build()
-        return self._relieve(restored, moves, trigger) if by_usage and trigger.kind != "repair" else moves
-
-    def _relieve(self, restored: RestoringPlan, moves: Moves, trigger: Trigger) -> Moves:
-        """Return the moves of the other steps, after which a further plan follows; or else those from hot nodes."""
-        relief = HotNodeRelief(restored, self._rules.slack, self._min_age)
-        if moves.moves:
-            return moves
-        before, found = relief.excess, relief.find_moves()
-        # Regular plans would repeat the same reasons in the log.
-        kept = (
-            moves.kept if trigger.kind == "drift" else tuple(starmap(UnmovedService, sorted(restored.unmoved.items())))
-        )
-        return Moves(
-            moves=found,
-            kept=kept,
-            imbalance_before=round(moves.imbalance_before + before, DIGITS),
-            imbalance_after=round(moves.imbalance_before + relief.excess, DIGITS),
-        )
+        return plan.build()
 
 
 def constrained_services(view: ClusterView) -> frozenset[ServiceId]:

@@ -116,6 +116,7 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
     takes_service_down,
 )
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
@@ -389,7 +390,7 @@ class SwarmMover:
         elif moving.request is None:
             yield from self._forget(moving)
         elif why := self._find_objection(moving.request, reading):
-            yield from report_refusal(moving, why)
+            yield from report_refusal(moving, why, is_cancelled=bool(load_state(self._view).blocking_reason))
             yield from self._read(moving.id)
         else:
             yield from self._begin(moving, moving.request, reading, now)
@@ -541,7 +542,7 @@ class SwarmMover:
         marks = not why and needs_mark(self._view, move.service, move.source, move.order)
         if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move), marks=marks):
             self._return_to_waiting(moving, now)
-            yield from report_refusal(moving, why)
+            yield from report_refusal(moving, why, is_cancelled=bool(load_state(self._view).blocking_reason))
         elif marks:
             yield self._marks.mark(move.source, moving.mark)
             return

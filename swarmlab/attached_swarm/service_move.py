@@ -148,11 +148,13 @@ def report_detours(view: Snapshot, moving: ServiceMove, reading: ServiceReading)
                 yield PostEvent(REBALANCER, UnplannedMove(replace(move, to=task["NodeID"], reason=_DETOUR), task["ID"]))
 
 
-def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:
+def report_refusal(
+    moving: ServiceMove, why: api.Reason, scope: FailureScope = "", *, is_cancelled: bool = False
+) -> Iterator[Effect]:
     """End the request, if there is one, before it has begun."""
     request, moving.request = moving.request, None
     if request is not None:
-        yield PostEvent(REBALANCER, MoveEnded(request.move.task, why, scope))
+        yield PostEvent(REBALANCER, MoveEnded(request.move.task, why, scope, is_cancelled))
 
 
 def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:

@@ -16,7 +16,6 @@ from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.component import derived_rng
 from swarmlab.experiment.repacking import PackingEstimate
 from swarmlab.experiment.runs import Run, RunNode, RunResult
-from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulation import ObservedCluster
@@ -360,8 +359,7 @@ class RunMetrics:
         nodes = view.nodes
         ready = slice(None) if np.count_nonzero(nodes.ready) == len(nodes) else nodes.ready
         tasks, fits = nodes.tasks[ready], fits[:, ready]
-        bound = (nodes.tasks_of(service.id)[ready] for service in view.snapshot.services() if is_node_bound(service))
-        occupying = tasks - sum(bound)
+        occupying = nodes.guests[ready]
         values = {"tasks": float(nodes.tasks.sum()), "nodes_used": float(np.count_nonzero(occupying))}
         if view.cost_plugins and len(nodes):
             values["goal_cost"] = view.node_costs(view.node_contents()).sum()

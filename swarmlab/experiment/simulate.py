@@ -250,7 +250,9 @@ def simulate_trace(
             boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
             hours = {**hours, "unserved_time": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
         more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
-        held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed)
+        rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
+        standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
+        held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
         notes = [*held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
         result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():

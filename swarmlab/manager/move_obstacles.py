@@ -36,6 +36,8 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
     closed: int = 0
     #: The settings `hours` and `return-wait`, as "KEY=VALUE", if they are set. They refuse no move, but delay plans.
     waits: tuple[str, ...] = ()
+    #: Why nodes are empty or overloaded at the end, and why tasks wait that a move would free.
+    standstill: tuple[str, ...] = ()
 
     def describe_halt(self) -> str:
         """Return a clause that lacks its subject; empty without a halt."""
@@ -64,6 +66,7 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
         if self.refused:
             counts = ", ".join(f"{code} {count:,}" for code, count in self.refused.items())
             yield f"Refused moves, by reason: {counts}"
+        yield from self.standstill
 
 
 class ObstacleCounter:
@@ -95,7 +98,7 @@ class ObstacleCounter:
                     if owner := _BUDGET_OWNER.search(text):
                         self._budgets[f"{owner[1]}-moves"] = text.rpartition(" of ")[2]
 
-    def finish(self, view: Snapshot, elapsed: api.Duration) -> MoveObstacles:
+    def finish(self, view: Snapshot, elapsed: api.Duration, standstill: tuple[str, ...] = ()) -> MoveObstacles:
         """Return the obstacles of a run that ends with this state at this time."""
         found = MoveObstacles(
             halt=self._halt[0],
@@ -103,6 +106,7 @@ class ObstacleCounter:
             budgets=dict(sorted(self._budgets.items())),
             refused=dict(Counter(sorted(code for code, _ in self._refused)).most_common()),
             failed=self._failed,
+            standstill=standstill,
         )
         if not self._has_plans and not view.by_name(api.Extension, "swarmlab.rebalancer"):
             return found

@@ -151,6 +151,8 @@ class MoveEnded(Event, frozen=True):
     requested: api.TaskId
     why: api.Reason | str = ""
     scope: FailureScope = ""
+    #: The move never began, because the rebalancer was paused or halted.
+    is_cancelled: bool = False
 
 
 class NewTaskFailed(Event, frozen=True):

@@ -91,3 +91,8 @@ def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
 def is_overlay_attachment(task: api.Task) -> bool:
     """Return whether the task stands for a plain container on an overlay of swarmlab's own nodes."""
     return task.spec.attachment is not None and bool(task.networks) and api.is_own_overlay(task.networks[0].network)
+
+
+def waits_for_room(task: api.Task) -> bool:
+    """Return whether the scheduler has found no node for the task."""
+    return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)

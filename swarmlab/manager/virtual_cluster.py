@@ -20,6 +20,7 @@ from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
 from swarmlab.manager.mirrored_moves import KnownImages
 from swarmlab.manager.moves import MOVE_FROM, MOVED
+from swarmlab.manager.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator
@@ -50,9 +51,6 @@ MOST_EVENTS = 20_000
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 #: Components of a swarm that would create or stop tasks where Kubernetes does not.
 _NOT_FOR_PODS = (GlobalOrchestrator, JobsOrchestrator, ConstraintEnforcer)
-#: Status of a machine that was switched off. It is not DOWN, which would count as a loss.
-_OFF = api.NodeStatus(state=api.NodeState.UNKNOWN, message="switched off")
-_BOOTING = api.NodeStatus(state=api.NodeState.UNKNOWN, message="booting")
 
 
 class DecisionState(NamedTuple):
@@ -189,7 +187,9 @@ class VirtualCluster(VirtualManager):
             from swarmlab.manager import rebalancer  # Most short simulations can save this import.
 
             memory = None if afresh else state.planning or rebalancer.PlanningMemory()
-            self.rebalancer = rebalancer.Rebalancer(host, settle=state.settle, continues=memory)
+            self.rebalancer = rebalancer.Rebalancer(
+                host, settle=state.settle, continues=memory, read_failures=lambda: self.scheduler.failure_history
+            )
         self._pace = pace
         self._images = images or KnownImages()
         self._images.add(state.snapshot.tasks())
@@ -329,13 +329,13 @@ class VirtualCluster(VirtualManager):
             successor = replace(task, id=api.TaskId(api.new_id(random.Random(task.id))), status=assigned)
             actions += [api.Delete(api.Task, task.id), api.Create(successor)]
         self._sleeping |= dict.fromkeys(nodes)
-        self._switch(nodes, _OFF, "switched-off", actions)
+        self._switch(nodes, SWITCHED_OFF, "switched-off", actions)
 
     def switch_on(self, nodes: Sequence[api.NodeId], boot_time: api.Duration) -> None:
         """Boot machines that are off."""
         end = api.after(self.events.now, boot_time)
         self._sleeping |= dict.fromkeys(nodes, end)
-        self._switch(nodes, _BOOTING, "switched-on")
+        self._switch(nodes, BOOTING, "switched-on")
         self.events.schedule_at(end, lambda: self._end_boot(nodes))
 
     def _end_boot(self, nodes: Sequence[api.NodeId]) -> None:
@@ -507,7 +507,7 @@ def power_state(node: api.Node) -> PowerState:
     """Return the state of a node's machine, as far as the managers have noticed it."""
     if node.status.state is api.NodeState.READY:
         return "on"
-    return "off" if node.status == _OFF else "booting" if node.status == _BOOTING else "down"
+    return "off" if node.status == SWITCHED_OFF else "booting" if node.status == BOOTING else "down"
 
 
 def next_state(task: api.Task) -> api.TaskState | None:

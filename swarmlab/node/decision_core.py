@@ -149,7 +149,11 @@ class DecisionCore(ManagerWiring, ABC):
             lambda: self._post(Rebalancer.name, PlanOutdated()),
         )
         self._rebalancer = Rebalancer(
-            host, settle=config.settle, on_plan=self.recorder.on_moves_planned, mover=config.mover
+            host,
+            settle=config.settle,
+            on_plan=self.recorder.on_moves_planned,
+            mover=config.mover,
+            read_failures=lambda: self._scheduler.failure_history,
         )
         self._manual_plans = ManualPlans(host, self._rebalancer)
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)
@@ -287,6 +291,10 @@ class DecisionCore(ManagerWiring, ABC):
         """Return the state of the rebalancer. Raises NotLeader if another manager leads."""
         self._require_lead()
         return self._manual_plans.status(self._clock())
+
+    def explain_standstill(self) -> tuple[str, ...]:
+        """Return why nodes stay empty or overloaded, and why tasks wait that a move would free."""
+        return self._rebalancer.automatic.explain_standstill(self._clock())
 
     def clocks(self) -> tuple[api.NodeClock, ...]:
         """Return how far the clocks of the nodes differ, by their last heartbeats. Raises NotLeader."""

@@ -91,6 +91,7 @@ from swarmlab.plugin.local_search import LocalSearch
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import (
+    OVERLOADED,
     PERCENTILE,
     WHOLE,
     WINDOW,
@@ -110,6 +111,7 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
+from swarmlab.plugin.running_problem import RunningProblem
 from swarmlab.plugin.search_problem import DomainRule, SearchProblem
 from swarmlab.plugin.search_state import LocalSearchState
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
@@ -197,6 +199,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     # For plugins.
     "AFFINITY_LABEL",
     "NODE_KEYS",
+    "OVERLOADED",
     "OWN",
     "Decision",
     "Limit",
@@ -205,6 +208,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "Option",
     "PowerPlan",
     "Refusals",
+    "RunningProblem",
     "Sample",
     "Samples",
     "Shortage",

@@ -1,7 +1,7 @@
 """Values that strategies and plugins return."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import numpy as np
 import numpy.typing as npt
@@ -33,6 +33,15 @@ def read_only(array: _Array) -> _Array:
 OWN = "self"
 
 
+#: What would end a refusal. "unready": the node's return. "node": only another node. "room": other tasks leave the
+#: node. "count": a task that a limit counts leaves. "apart": the tasks to avoid leave. "partner": the tasks to be with
+#: arrive. "closed": time; it holds for moves only. Empty: unknown, as for the filter of a plugin.
+RefusalKind = Literal["", "unready", "node", "room", "count", "apart", "partner", "closed"]
+#: Source of scores: a term about "tasks" or "nodes", a hard term with "choices", the preferences of a "pod". Empty: a
+#: plugin or a strategy.
+ScoreKind = Literal["", "tasks", "nodes", "choices", "pod"]
+
+
 class Refusals(api.Value, frozen=True, eq=False):
     """Nodes that must not run tasks of a group, for one reason."""
 
@@ -48,6 +57,13 @@ class Refusals(api.Value, frozen=True, eq=False):
     unit: str = ""
     #: Filter or plugin that refused; set by the host.
     plugin: str = ""
+    #: Set by the host.
+    kind: RefusalKind = ""
+
+    @property
+    def is_fixed(self) -> bool:
+        """Whether the nodes stay refused, whichever tasks move."""
+        return self.kind in ("unready", "node")
 
 
 class Limit(api.Value, frozen=True, eq=False):
@@ -80,6 +96,8 @@ class Scores(api.Value, frozen=True, eq=False):
     weight: float = 1.0
     #: Plugin or strategy that scored; set by the host.
     plugin: str = ""
+    #: Set by the host.
+    kind: ScoreKind = ""
 
 
 class Term(api.Value, frozen=True, kw_only=True):

@@ -3,6 +3,8 @@
 **The step.** It prices thousands of candidate swaps at once, and makes the best ones that share no node and no counter
 of a rule. Their prices are therefore exact, and a step on a large cluster makes hundreds of swaps.
 
+Tasks that a rule keeps together cannot go one by one. `descend` also moves them as a set, see `tied_tasks`.
+
 **The phases** differ in which swaps they take. `descend` takes gains, and `anneal` also small losses. In `repair`,
 nodes are overfull, and the weight of a lacking resource grows until a swap relieves it (the breakout method: Morris,
 AAAI 1993). Each phase is a generator that yields after a step, so a caller can pause it or end it at any time.
@@ -10,9 +12,10 @@ AAAI 1993). Each phase is a generator that yields after a step, so a caller can 
 **The budget** counts steps, and a step with many candidates counts as several. No clock takes part.
 """
 
+import heapq
 import math
-from collections.abc import Callable, Generator, Iterator
-from itertools import combinations_with_replacement
+from collections.abc import Callable, Generator, Iterator, Sequence
+from itertools import combinations_with_replacement, islice
 from random import Random
 
 import numpy as np
@@ -20,6 +23,7 @@ import numpy as np
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.search_problem import SearchProblem
 from swarmlab.plugin.search_state import DIGITS, LocalSearchState, TaskSwaps, expand_ranges
+from swarmlab.plugin.tied_tasks import TiedTasks
 
 #: So many candidates take as long as the fixed part of a step.
 STEP = 1500
@@ -27,6 +31,8 @@ STEP = 1500
 FEWEST, MOST = 2000, 30_000
 #: A descent ends after so many samples in a row without a gain.
 IDLE = 6
+#: So many sets of tied tasks are compared at a time, and a descent ends after `IDLE` such turns without a gain.
+SETS = 100
 #: Most numbers in all placements together for which `try_all` lists them.
 MOST_LISTED = 1_500_000
 #: Weight of the tiers above the objective in the price of a swap: at least, and in costs of the costliest node.
@@ -99,6 +105,7 @@ class LocalSearch:
         *,
         heights: Callable[[Floats], Floats] | None = None,
         starts_first: bool = False,
+        accepts_set: Callable[[Sequence[tuple[int, int, int]]], bool] | None = None,
     ) -> Iterator[None]:
         """Make swaps that gain, the best first. Samples depend only on the placement, so a second descent finds none.
 
@@ -107,7 +114,58 @@ class LocalSearch:
             heights: For balance, whose costs are 0 or more: returns each node's load above the mean, from `load`.
                 Moves from the fullest nodes to the emptiest come first, and then samples of costly nodes.
             starts_first: One task of a swap must fit while the other one is still there.
+            accepts_set: As `accepts`, with the group, source and target of each of some tied tasks. With `accepts`
+                alone, those stay.
         """
+        yield from self._swap_down(accepts, heights, starts_first)
+        if self.state.rules and (accepts_set or not accepts):
+            tied = TiedTasks(self.state)
+            while (yield from self._move_sets(tied, accepts_set, heights)):
+                yield from self._swap_down(accepts, heights, starts_first)
+        self.keep()
+
+    def _move_sets(
+        self,
+        tied: TiedTasks,
+        accepts: Callable[[Sequence[tuple[int, int, int]]], bool] | None,
+        heights: Callable[[Floats], Floats] | None,
+    ) -> Generator[None, None, bool]:
+        """Move sets of tied tasks that gain, the best first. Return whether there were any."""
+        state, before, refused = self.state, self.state.cells, dict[tuple[int, ...], list[int]]()
+        sets = tied.list_sets((heights(state.load) if heights else state.node_costs()).round(DIGITS))
+
+        def find_best(cells: tuple[int, ...]) -> tuple[float, int]:
+            self.steps -= 1 + len(state.nodes) / STEP
+            above, prices = state.price_set(np.array(cells))
+            prices = np.where(self.open, above * self._above + prices.round(DIGITS), np.inf)
+            prices[refused.get(cells, [])] = np.inf
+            return float(prices.min()), int(prices.argmin())
+
+        for _ in range(IDLE):
+            # A set is priced again when its turn comes, since each move changes the prices of the others.
+            heap = sorted((-math.inf, cells) for cells in islice(sets, SETS))
+            while heap and self.steps > 0:
+                price, target = find_best(cells := heapq.heappop(heap)[1])
+                moves = [(cell % state.width, cell // state.width, target) for cell in cells]
+                if price < 0 and heap and price > heap[0][0]:
+                    heapq.heappush(heap, (price, cells))
+                elif price < 0 and accepts and not accepts(moves):
+                    refused.setdefault(cells, []).append(target)
+                    heapq.heappush(heap, (price, cells))
+                elif price < 0:
+                    state.remove(np.array(cells))
+                    state.add(np.array(cells) % state.width + target * state.width)
+                yield
+            if state.cells is not before:
+                return True
+        return False
+
+    def _swap_down(
+        self,
+        accepts: Callable[[int, int, int, int], bool] | None,
+        heights: Callable[[Floats], Floats] | None,
+        starts_first: bool,
+    ) -> Iterator[None]:
         state, idle, refused = self.state, 0, set[tuple[int, ...]]()
         is_running, is_large = state.problem.home is not None, len(state.nodes) > self.LARGE
         while idle < IDLE and self.steps > 0:
@@ -141,7 +199,6 @@ class LocalSearch:
             state.swap(swaps)
             idle = 0 if len(swaps.source) else idle
             yield
-        self.keep()
 
     def anneal(self, steps: float) -> Iterator[None]:
         """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""

@@ -14,7 +14,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
 
     #: Index of the node in the columns of `NodeTable`.
     node: Ints
-    #: Number of active tasks.
+    #: Number of the tasks that keep it in use, as `NodeTable.guests`.
     tasks: Floats
     #: Reserved nano-CPUs and bytes.
     cpu: Floats
@@ -35,7 +35,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
         counts = np.array([*map(nodes.tasks_of, services.values()), np.zeros(len(nodes))], np.int32)
         return cls(
             node=np.arange(len(nodes)),
-            tasks=nodes.tasks.astype(np.float64),
+            tasks=nodes.guests.astype(np.float64),
             cpu=(nodes.cpu_total - nodes.cpu_free).astype(np.float64),
             memory=(nodes.memory_total - nodes.memory_free).astype(np.float64),
             rows={name: row for row, name in enumerate(services)},

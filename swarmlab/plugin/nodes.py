@@ -154,6 +154,16 @@ class NodeTable(ABC):
         """Number of active tasks: those on the node that are not stopping."""
 
     @property
+    def guests(self) -> Counts:
+        """`tasks` without those that belong to the node, as of a global service. A node with a guest is *in use*."""
+        return self.tasks
+
+    @property
+    def asleep(self) -> Flags:
+        """A simulated machine that `swarmlab_power` has switched off, or that boots. A move to it makes it `needed`."""
+        return np.zeros(len(self), np.bool_)
+
+    @property
     @abstractmethod
     def ready(self) -> Flags:
         """READY and ACTIVE: accepts new tasks."""
@@ -263,6 +273,8 @@ WINDOW = api.Duration(5 * api.MINUTE)
 PERCENTILE = 0.95
 #: A node is stale if its newest sample is older than this number of intervals.
 INTERVALS = 3
+#: Measured share of a node from which it is overloaded. Workers measure what tasks get, which is never all of it.
+OVERLOADED = 0.95
 #: Where samples come from: `swarmlab_usage`, a simulated workload, swarmlab's workers, or nowhere.
 UsageSource = Literal["plugin", "workload", "workers", ""]
 

@@ -25,6 +25,7 @@ class NodePower(api.Value, frozen=True, eq=False, kw_only=True):
     #: `now` for a node that is not idle.
     idle_since: Ints
     #: It is idle, boots or is off, and waiting tasks would fill it, in this order of states after the nodes in use.
+    #: So is the target of a move.
     needed: Flags
     #: -1 for a machine without one, which stays on.
     boot_time: Ints

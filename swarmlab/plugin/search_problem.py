@@ -3,14 +3,14 @@
 Costs have *tiers*. A higher tier is minimised without regard to lower ones. Those above `OBJECTIVE` are whole numbers.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Literal, NamedTuple
 
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
+from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints, ResolvedTerm, Term
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, split_device_request
 from swarmlab.plugin.views import ClusterView
@@ -19,8 +19,8 @@ from swarmlab.plugin.views import ClusterView
 class DomainRule(NamedTuple):
     """A rule or cost in each domain, from two counters: B of bound tasks, and C of counted ones. Provisional."""
 
-    #: "over": B x max(C, 0); "beside": B if C > 0; "few": B if C < 0; "square": C x C.
-    form: Literal["over", "beside", "few", "square"]
+    #: "over": B x max(C, 0); "beside": B if C > 0; "few": B if C < 0; "square": C x C; "together": -C x C.
+    form: Literal["over", "beside", "few", "square", "together"]
     #: Domain of each node; None: each node is one.
     domains: Ints | Counts | None
     #: Indices of the groups whose tasks add to B, and to C.
@@ -63,6 +63,9 @@ class SearchProblem:
     price: float = 0.0
     #: Whether a task may only go to a node with fewer tasks of its group.
     keeps_level: bool = False
+    #: Scores of each group's task that stays on a node, and of one that arrives. No task goes to a lower one, unless
+    #: that levels its group under `keeps_level`.
+    scores: tuple[Floats, Floats] | None = None
 
     @classmethod
     def of_resources(
@@ -93,9 +96,37 @@ class SearchProblem:
         count for the affinity of later groups only, as in a plan of placements.
         """
         problem = cls.of_resources(groups, view.nodes, [view.node_capacity(group) for group in groups])
-        problem.rules += _limit_rules(groups, view)
-        problem.rules += problem._term_rules(view, in_order)
+        problem.add_hard_rules(view, in_order=in_order)
         return problem
+
+    def add_hard_rules(self, view: ClusterView, *, in_order: bool = False, is_running: bool = False) -> None:
+        """Add the limits and hard terms on a view without the tasks. `is_running`: other tasks may depend on them."""
+        self.rules += (*_limit_rules(self.groups, view), *self._term_rules(view, in_order, is_running))
+
+    def list_weighted_rules(self, view: ClusterView) -> Iterator[tuple[int, Term, DomainRule]]:
+        """Yield (group, term, cost) for each term about tasks that scores, on a view without the tasks of the problem.
+
+        These are the weighted terms, and hard ones of other services to be with the group.
+        """
+        members, count = self.groups_by_service(), self.count_by_domain
+        for at, group in enumerate(self.groups):
+            for resolved in view.binding_terms(group):
+                term, is_own = resolved.term, resolved.owner == group.service
+                if resolved.choices or not term.is_about_tasks or (term.hard and (term.avoid or is_own)):
+                    continue
+                has_most = bool(term.avoid and term.most)
+                aims = resolved.aims if is_own or has_most else (resolved.owner,)
+                (domains, there), itself = count(view.nodes, term.domain, aims), int(group.service in aims)
+                counted = [other for aim in aims for other in members.get(aim, ())]
+                rule = DomainRule(
+                    "beside", domains, [at], counted, 0, there - (term.most or itself), self.OBJECTIVE, term.weight
+                )
+                if not term.avoid:
+                    rule = rule._replace(form="few", counted_base=there - 1 - itself)
+                elif has_most and (itself or not is_own):
+                    applies = 1 if is_own else np.minimum(count(view.nodes, term.domain, [resolved.owner])[1], 1)
+                    rule = rule._replace(form="over", bound=[], bound_base=applies)
+                yield at, term, rule
 
     def groups_by_service(self) -> dict[api.ServiceId, list[int]]:
         """Return {service: indices of its groups}."""
@@ -114,7 +145,7 @@ class SearchProblem:
         domains = nodes.domain(key)[0]
         return domains, np.bincount(domains, tasks).astype(np.int32)
 
-    def _term_rules(self, view: ClusterView, in_order: bool) -> Iterator[DomainRule]:
+    def _term_rules(self, view: ClusterView, in_order: bool, is_running: bool) -> Iterator[DomainRule]:
         members = self.groups_by_service()
 
         def groups_of(services: Sequence[api.ServiceId]) -> list[int]:
@@ -122,12 +153,17 @@ class SearchProblem:
 
         # All terms of a service that allow no task in a domain are one rule.
         avoided: dict[tuple[api.ServiceId, str, int, tuple[api.ServiceId, ...]], set[api.ServiceId]] = {}
-        for at, group in enumerate(self.groups):
+        outside = {owner for service in members for owner in view.dependents.get(service, ()) if is_running} - {
+            *members
+        }
+        for at, group in enumerate((*self.groups, *map(view.group_of, sorted(outside)))):
             for each in view.binding_terms(group):
                 term = each.term
-                if not term.hard or not (each.choices or term.is_about_tasks):
+                if not term.hard or not (not is_running if each.choices else term.is_about_tasks):
                     continue
-                if each.choices or not group.service or (not term.avoid and each.owner in each.aims):
+                if is_running and not term.avoid:
+                    yield from [self._to_tie(view.nodes, each, members)] if each.owner == group.service else ()
+                elif each.choices or not group.service or (not term.avoid and each.owner in each.aims):
                     self.frozen[[at, *groups_of([aim for choice in each.choices for aim in choice.aims])]] = True
                 elif term.avoid:
                     key = each.owner, term.domain, each.allowed, each.aims if each.allowed else ()
@@ -140,6 +176,17 @@ class SearchProblem:
             domains, there = self.count_by_domain(view.nodes, domain, sorted(aims))
             owners = self.count_by_domain(view.nodes, domain, [owner])[1]
             yield DomainRule("over", domains, groups_of([owner]), groups_of(sorted(aims)), owners, there - allowed)
+
+    def _to_tie(self, nodes: NodeTable, term: ResolvedTerm, members: Mapping[api.ServiceId, list[int]]) -> DomainRule:
+        """Return the rule that keeps running tasks with their partners; or together, if they are their only ones."""
+        aims, own = [aim for aim in term.aims if aim != term.owner], members.get(term.owner, [])
+        (domains, there), (_, owners) = (
+            self.count_by_domain(nodes, term.term.domain, each) for each in (aims, [term.owner])
+        )
+        counted = [at for aim in aims for at in members.get(aim, ())]
+        if term.owner in term.aims and not (counted or there.any()):
+            return DomainRule("together", domains, [], own, 0, owners)
+        return DomainRule("few", domains, own, counted, owners, there - 1)
 
 
 def _limit_rules(groups: Sequence[Group], view: ClusterView) -> Iterator[DomainRule]:

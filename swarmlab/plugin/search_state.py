@@ -16,7 +16,7 @@ from swarmlab.plugin.search_problem import DomainRule, SearchProblem
 #: Digits of a cost that count. The others depend on the order of the calculation.
 DIGITS = 10
 _OBJECTIVE = SearchProblem.OBJECTIVE
-_FORMS = ("over", "beside", "few", "square")
+_FORMS = ("over", "beside", "few", "square", "together")
 
 
 class TaskSwaps(NamedTuple):
@@ -121,6 +121,24 @@ class RuleCounters:
             which, rules, self._change(rules, here, -amounts) + self._change(rules, there, amounts), count
         )
 
+    def price_set(self, nodes: Ints, groups: Ints) -> Floats:
+        """Return the same for each node, if all of these tasks go there."""
+        which, rules, at = self.find(nodes, groups)
+        amounts, sums = self._to_amounts(groups[which], rules), np.zeros((2, self._domains.shape[1]))
+        for rule in np.unique(rules).tolist():
+            own, form, now = rules == rule, self._forms[rule], self.counters[:, self._spans[rule]].astype(np.int64)
+            rest = now.copy()
+            np.subtract.at(rest.T, at[own] - self._offsets[rule], amounts[:, own].T)
+            without, added = _to_values(form, rest), _to_values(form, rest + amounts[:, own].sum(axis=1, keepdims=True))
+            changes = (added - without + (without - _to_values(form, now)).sum())[self._domains[self._table[rule]]]
+            sums += self._factors[:, [rule]] * changes
+            sums[0, (changes > 0) & self._is_hard[rule]] = np.inf
+        return sums
+
+    def count_at(self, rule: int, node: int) -> int:
+        """Return C of a rule in the domain of a node."""
+        return int(self.counters[1, self._offsets[rule] + self._domains[self._table[rule], node]])
+
     def measure(self, at: int, added: Counts | None) -> Ints:
         """Return the value of a rule in each domain: now, or after each of some changes of all tasks."""
         rule, counters = self.rules[at], self.counters[:, None, self._spans[at]].astype(np.int64)
@@ -150,7 +168,8 @@ def _to_values(forms: Ints, counters: Ints) -> Ints:
     bound, counted = counters
     values: Ints = bound * np.maximum(counted, 0)
     if forms.any():
-        values = np.choose(forms, (values, bound * (counted > 0), bound * (counted < 0), counted * counted))
+        squares = counted * counted
+        values = np.choose(forms, (values, bound * (counted > 0), bound * (counted < 0), squares, -squares))
     return values
 
 
@@ -179,6 +198,7 @@ class LocalSearchState:
         self.sizes, self.placed = np.zeros(len(start), np.int64), np.zeros(self.width, np.int64)
         self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
         self._home = None if problem.home is None else _with_column(problem.home)
+        self._scores = [_with_column(each) for each in problem.scores or ()]
         self._linear, self._squares = _join_tiers(problem.linear), _join_tiers(problem.squares)
         tiers = {*problem.linear, *problem.squares, *(rule.tier or 0 for rule in problem.rules)}
         #: The tiers with costs, the highest first.
@@ -267,6 +287,9 @@ class LocalSearchState:
             allowed &= (here > self.floor.take(old)) & (there < self.limit.take(new))
             if self.problem.keeps_level:
                 allowed &= (there < here) | (group == self.none)
+            if self._scores:
+                levels = (here > there + 1) & self.problem.keeps_level
+                allowed &= (self._scores[1].take(new) >= self._scores[0].take(old)) | levels
         return allowed
 
     def price_swaps(self, swaps: TaskSwaps) -> Floats:
@@ -280,6 +303,46 @@ class LocalSearchState:
                 sums[row] += factors[group] * (2 * (there - here + 1))
             if self._home is not None:
                 sums[1] += self.problem.price * (1.0 * (there >= self._home.take(new)) - (here > self._home.take(old)))
+        return sums
+
+    def price_set(self, cells: Ints) -> Floats:
+        """Return both sums for each node if all these tasks go there, with the costs of the nodes.
+
+        The first is infinite where they may not go.
+        """
+        assert self.rules is not None, "only rules tie tasks"
+        problem, (nodes, groups) = self.problem, np.divmod(cells, self.width)
+        sums, (sources, rows) = self.rules.price_set(nodes, groups), np.unique(nodes, return_inverse=True)
+        taken = np.zeros((len(sources), self.width), np.int32)
+        np.add.at(taken, (rows, groups), 1)
+        allowed = (self.used + self.need[:, groups].sum(axis=1, keepdims=True) <= self.free).all(axis=0)
+        allowed &= (self.counts[sources] - taken >= self.floor[sources]).all()
+        allowed[sources] = False
+        for group in np.unique(groups).tolist():
+            now, gone = self.counts[:, group].astype(np.int64), taken[:, group]
+            more, less = now + gone.sum(), now[sources] - gone
+            squares = more**2 - now**2 + (less**2 - now[sources] ** 2).sum()
+            allowed &= (more <= self.limit[:, group]) & ((squares <= 0) | (not problem.keeps_level))
+            if self._scores:
+                is_as_good = self._scores[1][:, group] >= self._scores[0][sources[gone > 0], group].max()
+                allowed &= is_as_good | ((squares < 0) & problem.keeps_level)
+            for row, costs in self._linear:
+                sums[row] += gone.sum() * costs[:, group] - gone @ costs[sources, group]
+            for row, factors in self._squares:
+                sums[row] += factors[group] * squares
+            if self._home is not None:
+                away = np.maximum(now - (home := self._home[:, group]), 0)
+                sums[1] += problem.price * (np.maximum(more - home, 0) - away - np.minimum(away[sources], gone).sum())
+        sums[0, ~allowed] = np.inf
+        if problem.node_cost is not None and len(targets := np.isfinite(sums[0]).nonzero()[0]):
+            places, changes = np.concatenate((sources, targets)), np.vstack((-taken, taken.sum(axis=0, dtype=np.int32)))
+            which = np.minimum(np.arange(len(places)), len(sources))
+            load = self.load[:, places] + (self._loads @ changes.T)[:, which]
+            costs = problem.node_cost(
+                places, load, lambda part: (self.counts[places[part]] + changes[which[part]])[:, :-1]
+            )
+            costs = costs - self.node_costs()[places]
+            sums[1, targets] += costs[len(sources) :] + costs[: len(sources)].sum()
         return sums
 
     def price_arrivals(self, nodes: Ints, group: int) -> Floats:

@@ -139,13 +139,22 @@ class ClusterView(RenamedMembers, ABC):
     def move_targets(self, task: TaskView) -> Flags:
         """Return for each node whether the task may move there now, by itself: with room, guards and hard rules.
 
-        Budgets and a few other guards need the whole plan. If they refuse all proposed moves, the proposer is called
-        again, and those targets are False. Provisional.
+        A move to a node that is `asleep` wakes it. Budgets and a few other guards need the whole plan. If they refuse
+        all proposed moves, the proposer is called again, and those targets are False. Provisional.
         """
-        nodes = self.nodes
-        targets: Flags = (self.capacity(self.group_of(task.service)) > 0) & ~nodes.on_hold
-        targets[nodes.index(task.node_id)] = False
+        group, here = self.group_of(task.service), np.arange(len(self.nodes)) == self.nodes.index(task.node_id)
+        targets: Flags = (self.after(Placement.of(group.id, -1 * here)).move_capacity(group) > 0) & ~here
         return targets
+
+    def move_capacity(self, group: Group) -> Ints:
+        """Return `capacity` for tasks that move. Call it on a branch without these tasks. Provisional.
+
+        Flapping nodes take none, nor does a worse ranked choice while a better one has room for a single task.
+        """
+        room: Ints = self.capacity(group) * ~self.nodes.on_hold
+        if group.count > 1 and any(each.choices for each in self.binding_terms(group)):
+            room *= self.capacity(self.group_of(group.service)) > 0
+        return room
 
     @property
     def run_times(self) -> RunTimeHistory:
@@ -241,6 +250,11 @@ class ClusterView(RenamedMembers, ABC):
     def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:  # noqa: ARG002
         """Return the terms that bind the group: its own, and symmetric ones of other services about it. Provisional."""
         return ()
+
+    @property
+    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
+        """{service: those with a hard term that its moves may break although the target takes it}. Provisional."""
+        return {}
 
     def holds(self, term: Term) -> Flags:  # noqa: ARG002
         """Return the nodes that match the node expression of a term; all nodes if the term has none. Provisional."""

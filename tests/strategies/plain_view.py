@@ -169,21 +169,27 @@ class PlainView(ClusterView):
         own, table = self.own_services[group.service], self.nodes
         found = []
         if not table.ready.all():
-            found.append(Refusals(~table.ready, "node not available for new tasks", plugin="ready"))
+            found.append(Refusals(~table.ready, "node not available for new tasks", plugin="ready", kind="unready"))
         short = table.cpu_free < own.cpus
         if own.cpus and short.any():
             need = np.full(len(short), own.cpus, np.int64)
             found.append(
                 Refusals(
-                    short, "insufficient CPU", need=need, have=table.cpu_free, unit="nano-CPUs", plugin="resources"
+                    short,
+                    "insufficient CPU",
+                    need=need,
+                    have=table.cpu_free,
+                    unit="nano-CPUs",
+                    plugin="resources",
+                    kind="room",
                 )
             )
         unfit = np.array([any(node.labels.get(k) != v for k, v in own.needs.items()) for node in self.own_nodes])
         if unfit.any():
-            found.append(Refusals(unfit, "scheduling constraints not satisfied", plugin="constraints"))
+            found.append(Refusals(unfit, "scheduling constraints not satisfied", plugin="constraints", kind="node"))
         if own.max_replicas:
             full = table.tasks_of(group.service) >= own.max_replicas
-            found.append(Refusals(full, "max replicas per node limit exceed", plugin="max-replicas"))
+            found.append(Refusals(full, "max replicas per node limit exceed", plugin="max-replicas", kind="count"))
         if own.port:
             used = np.array(
                 [
@@ -191,7 +197,7 @@ class PlainView(ClusterView):
                     for node in self.own_nodes
                 ]
             )
-            found.append(Refusals(used, "host-mode port already in use", plugin="host-ports"))
+            found.append(Refusals(used, "host-mode port already in use", plugin="host-ports", kind="room"))
         return tuple(found)
 
     def capacity(self, group: Group) -> np.ndarray:

@@ -57,6 +57,14 @@ class PowerController:
         self._attempts: JobAttempts = {}
         cluster.subscribe(self._on_commit)
         cluster.scheduler.connect_power(self._on_attempts, self._expect_boot_ends)
+        self._move_targets: frozenset[api.NodeId] = frozenset()
+        if cluster.rebalancer is not None:
+            cluster.rebalancer.on_nodes_awaited = self._on_move_targets
+
+    def _on_move_targets(self, nodes: frozenset[api.NodeId]) -> None:
+        if nodes != self._move_targets:
+            self._move_targets = nodes
+            self._call_at(self._events.now)
 
     def _expect_boot_ends(self) -> Ints:
         """Return `ClusterPlacer.boot_ends`. A turn comes before the call that wakes nodes for it, so these count."""
@@ -124,7 +132,7 @@ class PowerController:
         for node in self._changed:
             place = self._places[node]
             may_sleep = self._states[place] == "on" and self._boot_time[place] >= 0
-            self._idle[place] = may_sleep and not _is_in_use(node, snapshot)
+            self._idle[place] = may_sleep and not _must_stay_on(node, snapshot)
         self._changed.clear()
         on, booting, off = (read_only(self._states == state) for state in ("on", "booting", "off"))
         pending, needed = cluster.scheduler.pending_tasks, np.zeros(len(on), np.bool_)
@@ -134,6 +142,8 @@ class PowerController:
             # Of the nodes that boot or are off, those that can be ready first.
             ready_at = np.where(off, now + self._boot_time, self._boot_ends * booting)
             needed = _find_needed(pending, self._attempts, view, unused, np.lexsort((ready_at, off, unused)))
+        targets = [self._places[node] for node in self._move_targets]
+        needed[targets] = (self._idle | booting | off)[targets]
         return NodePower(
             now=now,
             waiting=len(pending),
@@ -157,8 +167,8 @@ class PowerController:
             self._call_at(api.Instant(int(plan.retry_at)))
 
 
-def _is_in_use(node: api.NodeId, snapshot: Snapshot) -> bool:
-    """Return whether the node has a task that does not belong to it, or one that has yet to start."""
+def _must_stay_on(node: api.NodeId, snapshot: Snapshot) -> bool:
+    """Return whether the node has a guest, even one that is stopping, or a task that has yet to start."""
     return any(
         task.status.state < api.TaskState.RUNNING or not is_node_bound(snapshot.service(task.service_id))
         for task in snapshot.tasks_on(node)

@@ -305,7 +305,7 @@ class ManagerMeter:
             pending = self._scheduler.count_pending()
             self.registry.set_gauges("swarmlab_scheduler_pending_tasks", {(code,): n for code, n in pending.items()})
             loads = NodeLoads(self._scheduler.columns)
-            loads.write_gauges(self.registry, self._view)
+            loads.write_gauges(self.registry)
             names = {key: service.name for key, service in self._store_counters.services.items()}
             usage = LatestUsage(self._host.usage_history, self._view, now)
             # A simulation has its own samples, and a further call could change the state of a plugin.

@@ -10,7 +10,6 @@ import numpy as np
 import numpy.typing as npt
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
 from swarmlab.metrics import quality
@@ -43,18 +42,18 @@ class NodeLoads:
     def _of(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
         return column.snapshot()[self._node_rows.rows]
 
-    def _occupying(self, view: Snapshot) -> npt.NDArray[Any]:
-        """Return the tasks of each ready node that keep it from being empty."""
+    def _occupying(self) -> npt.NDArray[Any]:
+        """Return `NodeTable.guests` of the ready nodes."""
         bound = np.zeros(int(self._node_rows.rows.max(initial=0)) + 1, np.int32)
         tasks_by_service = self._columns.services.snapshot()
-        for service in filter(is_node_bound, view.services()):
-            for row, count in tasks_by_service.get(service.id, {}).items():
+        for service in self._columns.node_bound:
+            for row, count in tasks_by_service.get(service, {}).items():
                 if row < len(bound):
                     bound[row] += count
         occupying: npt.NDArray[Any] = (self.tasks - bound[self._node_rows.rows])[self.ready]
         return occupying
 
-    def write_gauges(self, registry: MetricRegistry, view: Snapshot) -> None:
+    def write_gauges(self, registry: MetricRegistry) -> None:
         """Write the gauges for balance, allocation and fragmentation of the ready nodes."""
         uneven: dict[Labels, float] = {(name,): value for name, value in self.imbalances().items()}
         filled: dict[Labels, float] = {}
@@ -63,7 +62,7 @@ class NodeLoads:
         registry.set_gauges("swarmlab_placement_imbalance_ratio", uneven)
         registry.set_gauges("swarmlab_placement_allocated_ratio", filled)
         registry.set_gauges("swarmlab_placement_fragmentation_ratio", self._stranded())
-        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self._occupying(view))))
+        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self._occupying())))
 
     def lazy_gauges(self, view: Snapshot, services: Mapping[api.ServiceId, str]) -> dict[str, LazyGauge]:
         """Return the gauges of each node and each service, computed when they are read. `services`: {id: name}."""
@@ -124,7 +123,7 @@ class NodeLoads:
         """
         tasks = self.tasks[self.ready]
         total, free = (np.array(amounts)[:, self.ready] for amounts in zip(*self.resources.values(), strict=True))
-        occupying = self._occupying(view)
+        occupying = self._occupying()
         used = int(np.count_nonzero(occupying))
         measures = {
             **(own or {}),

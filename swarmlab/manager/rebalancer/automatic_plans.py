@@ -15,21 +15,26 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.component import Effect, Record
 from swarmlab.manager.moves import PROMISE_KIND, load_promise, promise_id
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
+from swarmlab.manager.rebalancer.move_checks import ASLEEP
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
 from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 from swarmlab.manager.rebalancer.planner import plan_moves
+from swarmlab.manager.rebalancer.proposer_rules import create_view
 from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
+from swarmlab.manager.rebalancer.standstill import StandstillNotes
 from swarmlab.manager.rebalancer.state import RebalancerState
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.plugin import PluginError, Trigger
+from swarmlab.plugin import Move, PluginError, Trigger
 
 #: Time between two requests for samples of the usage.
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)
+#: A new leader has no samples of the workers. Moves that depend on usage wait so long for them.
+FIRST_SAMPLES = api.Duration(45 * api.SECOND)
 
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
@@ -69,6 +74,11 @@ class AutomaticPlans:
         self.repeats_plans = True
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
         self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
+        #: The refused moves of the last plan; and the targets of its moves, also of those that wait for a boot.
+        self._refused: Sequence[Move] = ()
+        self.awaited_nodes: frozenset[api.NodeId] = frozenset()
+        #: When this leader has samples of the tasks that ran before its term.
+        self._sampled_at = api.Instant(0)
 
     @property
     def memory(self) -> PlanningMemory:
@@ -92,6 +102,9 @@ class AutomaticPlans:
         if continues is not None:
             self._triggers.arrivals.losses = NodeLosses(continues.losses)
         if continues is None:
+            history = None if self._host.hooks.usages else self._host.usage_history
+            if history is not None and history.source == "workers" and self._term.view.tasks():
+                self._sampled_at = api.after(now, FIRST_SAMPLES)
             yield from self.plan_again(now)
         elif self._term.is_automatic:
             self._timing.planned_at, self._blocking, self._timing.postponed_until, _ = continues
@@ -181,11 +194,38 @@ class AutomaticPlans:
     def on_manual_plan(self, now: api.Instant) -> None:
         self._timing.planned_at = now
 
+    def set_plan_aside(self, now: api.Instant, *, is_awaited: bool) -> Iterator[Effect]:
+        """Let the plan under way make way for the next one, if it only waits. `is_awaited`: others have one, too."""
+        has_trigger, needs_replan = (
+            self._term.is_automatic and self._triggers.has_pending,
+            self._timing.needs_replan or is_awaited,
+        )
+        return self._term.executor.set_aside(
+            self._term.context(now), has_trigger=has_trigger, needs_replan=needs_replan
+        )
+
+    def explain_standstill(self, now: api.Instant) -> tuple[str, ...]:
+        """Return the `StandstillNotes` of the cluster as it is; none while moves are due, or without a proposer."""
+        term, proposers = self._term, self._host.registry.proposers
+        if (
+            not proposers
+            or term.mode != AUTO
+            or term.state.blocking_reason
+            or term.executor.execution
+            or self._triggers.has_pending
+        ):
+            return ()
+        context = term.context(now)
+        view = create_view(context, self._host, SlotRules(context))
+        return tuple(StandstillNotes(view, context, proposers, self._refused).write(reads_usage=self._reads_usage))
+
     def on_plan_ended(self, execution: PlanExecution, now: api.Instant) -> Iterator[Effect]:
         """Request the next plan: more moves may be possible, and after a failure, other nodes or tasks may do."""
         if self._term.is_automatic:
             self._oscillation.on_plan_ended(execution)
-            self._timing.needs_replan |= bool(execution.count(MOVED)) or execution.has_lasting_failure
+            self._timing.needs_replan |= (
+                bool(execution.count(MOVED)) or execution.has_lasting_failure or execution.is_set_aside
+            )
             if not self._timing.needs_replan:
                 yield from self._plan_after_drift(now)
 
@@ -273,7 +313,7 @@ class AutomaticPlans:
 
     def _plan(self, now: api.Instant) -> Iterator[Effect]:
         if (
-            self._term.executor.is_busy
+            not self._term.executor.can_begin(now)
             or not (self._triggers.has_pending or self._timing.needs_replan)
             or not self._term.is_automatic
             or self._term.state.blocking_reason
@@ -291,10 +331,11 @@ class AutomaticPlans:
             yield Record("rebalance-refused", {"trigger": trigger.kind, "reason": str(error)})
             return
         context = self._term.vetting_context(trigger, now)
-        reads = self._host.usage_reads
         plan = plan_moves(context, self._host, proposers)
         has_source = bool(self._host.usage_history or self._host.hooks.usages)
-        self._reads_usage |= has_source and self._host.usage_reads > reads
+        self._reads_usage |= has_source and plan.reads_usage
+        if plan.reads_usage and plan.moves and now < self._sampled_at:
+            plan = plan._replace(again=api.between(now, self._sampled_at))
         if self._on_plan is not None and not plan.again:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
@@ -312,6 +353,11 @@ class AutomaticPlans:
         is_timed = bool(self._every or self._reads_usage or self._host.hooks.usages)
         halted = "" if self._term.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self._term.mode != TRIAL
+        wanted = (*plan.moves, *(move for move in plan.refused if move.why == ASLEEP))
+        self._refused, self.awaited_nodes = (
+            plan.refused,
+            frozenset(move.to for move in wanted if not halted and self._term.mode != TRIAL),
+        )
         if (
             plan.moves
             or plan.refused

@@ -20,7 +20,6 @@ from swarmlab.manager.rebalancer.hard_rules import list_parted
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.notes import format_names, write_notes, write_shared_note
 from swarmlab.manager.rebalancer.proposer_rules import create_view
-from swarmlab.manager.rebalancer.room import waits_for_room
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.target_hints import propose_targets
 from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
@@ -28,6 +27,7 @@ from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.vetting import MoveVetting
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.task_states import waits_for_room
 from swarmlab.plugin import Flags, Host, Move
 from swarmlab.store import Snapshot
 
@@ -42,7 +42,7 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
     """Return the moves of all tasks that can leave the nodes `scope.empty`, and what keeps the others."""
     snapshot, context = context.snapshot, scope.widen(context)
     checks = MoveChecks(context)
-    view = create_view(context, host, scope, checks.rules)
+    view = create_view(context, host, checks.rules)
     nodes = sorted(filter(None, map(snapshot.node, scope.empty)), key=api.node_name)
     wanted = {node.id: _to_moves(node, find_guests(snapshot, node), checks) for node in nodes}
     targets = TargetSearch(view, checks.rules)
@@ -81,7 +81,7 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
     """Return which nodes could go together, and what keeps each other one. The plan has no moves."""
     snapshot, context = context.snapshot, scope.widen(context)
     checks = MoveChecks(context)
-    view = create_view(context, host, scope, checks.rules)
+    view = create_view(context, host, checks.rules)
     nodes = sorted(snapshot.nodes(), key=api.node_name)
     wanted = {node.id: _to_moves(node, filter(is_active, find_guests(snapshot, node)), checks) for node in nodes}
     targets = TargetSearch(view, checks.rules)

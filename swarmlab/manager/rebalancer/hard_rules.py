@@ -13,6 +13,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.scheduler.filters import unmasked
 from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Move, Moves
@@ -26,6 +27,16 @@ def index_of(view: SchedulerView, node: api.NodeId) -> int:
     at = view.nodes.index(node)
     assert at is not None, f"node {node} is gone in the middle of a plan"
     return at
+
+
+def find_room(view: SchedulerView, move: Move) -> Flags:
+    """Return the nodes that take the task of a move: now, or once they have woken."""
+    replaced, group = view.with_replaced(move.task), view.group_of(move.service)
+    room = replaced.move_capacity(group) > 0
+    if view.nodes.asleep.any():
+        lasting = [each.mask for each in replaced.refusals(group) if each.kind != "unready"]
+        room |= view.nodes.asleep & unmasked(lasting, len(room))
+    return room
 
 
 def find_lack(branch: SchedulerView, move: Move) -> api.Reason | None:

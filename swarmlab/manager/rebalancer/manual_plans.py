@@ -95,7 +95,7 @@ class ManualPlans(Struct, eq=False):
         if term.executor.execution is not None:
             number = term.executor.execution.number
             raise api.Precondition(f"plan {number} is under way; 'swarmlab rebalance status' shows how far it is")
-        if term.executor.is_busy:
+        if not term.executor.can_begin(now):
             raise api.Precondition("moves of an earlier leader's plan are under way; they end by themselves")
         strategy, scope = order.strategy, _scope(view, order)
         wanted: tuple[tuple[api.TaskId, api.NodeId], ...] | None = None
@@ -127,7 +127,7 @@ class ManualPlans(Struct, eq=False):
         state, nodes = term.state, term.triggers.arrivals
         executions = {
             execution.number: execution
-            for execution in (*term.executor.executions, term.executor.execution)
+            for execution in (*term.executor.executions, *term.executor.aside, term.executor.execution)
             if execution is not None
         }
         strategy, conflict = "", ""
@@ -145,7 +145,7 @@ class ManualPlans(Struct, eq=False):
             budgets=MoveBudget(state.made, state.settings, now).usage(),
             suspects=nodes.flapping,
             flapping=tuple(api.FlappingNode(node, nodes.released_at(node)) for node in nodes.flapping),
-            under_way=term.executor.execution.number if term.executor.execution is not None else 0,
+            under_way=max((number for number, execution in executions.items() if execution.is_active), default=0),
             pending=self.rebalancer.automatic.has_pending_plan,
             plans=tuple(
                 _report(record, executions.get(record.number)) for record in _all_records(state.plans, executions)

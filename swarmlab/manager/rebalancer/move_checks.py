@@ -18,6 +18,7 @@ from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 
 _NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
+ASLEEP = api.Reason("target", "the target has to boot first")
 LEAVES_GAP = api.Reason(
     "policy",
     f"its only replica would stop first; the label {ORDER}={START_FIRST} says that two may run together, and "
@@ -138,7 +139,7 @@ class MoveChecks:
         if task is None or service is None:
             return TASK_GONE
         why = self.rules.check_task(to_task_view(task, self._now), to_service_view(service))
-        return why or self.rules.check_return(move)
+        return why or self.rules.check_return(move) or self.rules.check_pace(service)
 
     def find_substitute(self, move: Move, planned: Collection[api.TaskId]) -> Move | None:
         """Return the same move with the newest equal task of the node that may make it; None if there is none."""

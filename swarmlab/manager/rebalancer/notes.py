@@ -46,10 +46,10 @@ def write_usage_note(view: SchedulerView) -> Iterator[str]:
         yield f"no recent sample of the usage, so the memory is estimated: {format_names(names)}"
 
 
-def format_names(names: Sequence[str]) -> str:
+def format_names(names: Sequence[str], most: int = MOST_NAMES) -> str:
     """Return the first names, and the number of the others."""
-    more = len(names) - MOST_NAMES
-    return ", ".join(names[:MOST_NAMES]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - most
+    return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")
 
 
 def _find_notes(

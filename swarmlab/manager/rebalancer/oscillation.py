@@ -18,7 +18,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution
+from swarmlab.manager.rebalancer.plan_execution import BEGUN, MOVED, PlanExecution
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.task_states import is_live
@@ -77,9 +77,15 @@ class OscillationDetector:
     def on_plan_ended(self, execution: PlanExecution) -> None:
         """Add the moves as they were made. A plan that did not succeed, or that others requested, ends the chain."""
         is_own = execution.record.trigger not in ("manual", "room")
-        if self._expected is None or not is_own or execution.count(MOVED) < len(execution.moves):
+        if (
+            self._expected is None
+            or not is_own
+            or execution.count(MOVED) + execution.count(BEGUN) < len(execution.moves)
+        ):
             self.end_chain()
-            for move in execution.moves:
+            for move in (
+                move for move in execution.moves if not (execution.is_set_aside and move.outcome in (MOVED, BEGUN))
+            ):
                 del self._restless[move.service, move.slot]
             return
         self._moved.update((move.service, move.slot) for move in execution.moves)

@@ -36,6 +36,8 @@ class PlanExecution(Struct, kw_only=True):
     has_new_failure: bool = False
     #: The first task that the mover's writes have disturbed, with the cause.
     disturbance: str = ""
+    #: See `PlanExecutor.set_aside`.
+    is_set_aside: bool = False
 
     @property
     def number(self) -> int:

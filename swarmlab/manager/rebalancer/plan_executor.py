@@ -4,6 +4,9 @@ A move passes three stages. It is *requested* until the mover reports its new ta
 reports that this task runs. Then it is *monitored* for the `monitor` of its service: if the new task ends in that time,
 the move has failed. After that, it no longer holds up its plan. It still fails if its slot loses a task on the target
 before the cool-down ends.
+
+An automatic plan that only waits for a `delay` or `monitor` is *set aside* if other moves may be possible. Its waiting
+moves are left to later plans, and it ends with its last monitor.
 """
 
 from collections import Counter, deque
@@ -45,7 +48,7 @@ from swarmlab.manager.rebalancer.plan_execution import (
     PlanExecution,
 )
 from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
-from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.rules import LONG_WAIT, VettingContext, move_parallelism
 from swarmlab.manager.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.task_states import has_stopped, is_live
@@ -62,6 +65,7 @@ MAX_EXECUTIONS = 10
 TOO_FEW_RUNNING = api.Reason(
     "other", "it would have to stop first, but too few other replicas of its service are running"
 )
+LEFT_TO_NEXT = api.Reason("recent", "it is left to a later plan, so that a delay or monitor holds up no other service")
 NO_ROOM_MADE = api.Reason("room", "a move that would have made room for it did not succeed")
 
 
@@ -69,8 +73,9 @@ class _OpenMove(Struct):
     """A move that was requested and has no result yet."""
 
     move: Move
-    #: Its place in the plan; None: an earlier leader has begun it.
-    place: int | None
+    #: Its plan, and its place there; None: an earlier leader has begun it.
+    execution: PlanExecution | None = None
+    place: int = 0
     #: Empty before it has begun.
     new: api.TaskId = api.TaskId("")
     is_queued: bool = False
@@ -93,6 +98,8 @@ class PlanExecutor:
         self.state_writer = StateWriter(term)
         #: The plan under way.
         self.execution: PlanExecution | None = None
+        #: Plans that were set aside, and still have monitored moves.
+        self.aside: list[PlanExecution] = []
         #: Ended plans of this term, oldest first.
         self.executions: deque[PlanExecution] = deque(maxlen=MAX_EXECUTIONS)
         #: {task of the request: its move}, of the moves that the mover has not ended; and the monitored ones.
@@ -111,6 +118,13 @@ class PlanExecutor:
         """Whether a plan or a single move is under way."""
         return self.execution is not None or bool(self._at_mover or self._monitored)
 
+    def can_begin(self, now: api.Instant) -> bool:
+        """Return whether a new plan may begin: nothing is under way but monitors that no plan waits for."""
+        is_short = any(
+            not each.execution and (each.monitored_until or 0) <= now + LONG_WAIT for each in self._monitored
+        )
+        return self.execution is None and not (self._at_mover or is_short)
+
     def is_part(self, task: api.Task) -> bool:
         """Return whether the task is part of a move, or may be the new task of one that is not reported yet."""
         return task.id in self._tasks or any(
@@ -120,15 +134,14 @@ class PlanExecutor:
     # --- plans
 
     def abandon(self, state: RebalancerState) -> Iterator[Effect]:
-        """Mark the plan of an earlier leader as dropped, if one was under way.
+        """Mark the plans of an earlier leader as dropped that were under way.
 
-        The mover reports its moves that had begun. The others are lost.
+        The mover reports their moves that had begun. The others are lost.
         """
-        last = state.plans[-1] if state.plans else None
-        if last is not None and last.state == UNDER_WAY:
+        for last in (plan for plan in state.plans if plan.state == UNDER_WAY):
             dropped = replace(last, state=DROPPED, why="the leader changed")
             yield Record("rebalance-dropped", {"plan": last.number, "moves": last.moves, "why": dropped.why})
-            self.state_writer.enqueue(lambda state: state.with_plan(dropped))
+            self.state_writer.enqueue(partial(RebalancerState.with_plan, plan=dropped))
 
     def next_number(self, state: RebalancerState) -> int:
         """Return the number of the next plan."""
@@ -159,7 +172,27 @@ class PlanExecutor:
     def stop(self, why: str) -> Iterator[Effect]:
         """Start no further moves of the plan."""
         if self.execution is not None:
-            yield from self._records(self.execution.leave_waiting(why))
+            yield from _to_results(self.execution, self.execution.leave_waiting(why))
+            yield from self._close_if_ended()
+
+    def set_aside(self, context: VettingContext, *, has_trigger: bool, needs_replan: bool) -> Iterator[Effect]:
+        """Set an automatic plan aside if it only waits, and may hold up other moves."""
+        execution = self.execution
+        if execution is None or execution.record.trigger in MoveRules.ON_DEMAND or self._at_mover:
+            return
+        have_left = all(_has_left(each.move, context.snapshot) for each in self._monitored)
+        if not (have_left and self.state_writer.is_empty) or _find_recoveries(context):
+            return
+        is_long = (self._find_next_step(context) or 0) > context.now + LONG_WAIT
+        services = {move.service for move in execution.moves}
+        # Without a move or another cause, the next plan would be the same one.
+        may_hold_up = (
+            has_trigger or needs_replan or (execution.new_tasks and (len(services) > 1 or not execution.waiting))
+        )
+        if (is_long and may_hold_up) or (has_trigger and execution.waiting):
+            yield from _to_results(execution, execution.leave_waiting(LEFT_TO_NEXT))
+            self.aside.append(execution)
+            self.execution, execution.is_set_aside = None, True
             yield from self._close_if_ended()
 
     def halt(self, why: str) -> Iterator[Effect]:
@@ -170,14 +203,18 @@ class PlanExecutor:
         yield from self.stop(f"halted: {why}")
 
     def _close_if_ended(self) -> Iterator[Effect]:
-        """Close the plan if its last move has ended."""
-        execution = self.execution
-        if execution is None or execution.is_active:
-            return
-        self.execution = None
+        """Close the plans whose last move has ended."""
+        ended = [each for each in (*self.aside, self.execution) if each is not None and not each.is_active]
+        self.aside = [each for each in self.aside if each.is_active]
+        if self.execution is not None and not self.execution.is_active:
+            self.execution = None
+            yield RebalancerTimer.ANSWER.cancel()
+        for execution in ended:
+            yield from self._close(execution)
+
+    def _close(self, execution: PlanExecution) -> Iterator[Effect]:
         self.executions.append(execution)
         moved, failed, left = execution.count(MOVED), execution.count(FAILED), execution.count(LEFT)
-        yield RebalancerTimer.ANSWER.cancel()
         yield Record("rebalance-done", {"plan": execution.number, "moved": moved, "failed": failed, "left": left})
         record = execution.to_record()
         self.state_writer.enqueue(lambda state: state.with_plan(record))
@@ -198,10 +235,10 @@ class PlanExecutor:
         begun = []
         for place, why in self._choose(execution, context):
             if why:
-                yield from self._records([execution.set_outcome(place, LEFT, why)])
+                yield from _to_results(execution, [execution.set_outcome(place, LEFT, why)])
             else:
                 move = execution.set_outcome(place, BEGUN)
-                self._at_mover[move.task] = _OpenMove(move, place)
+                self._at_mover[move.task] = _OpenMove(move, execution, place)
                 begun.append(move)
         if begun:
             made = tuple(_to_record(move, context) for move in begun)
@@ -214,7 +251,7 @@ class PlanExecutor:
                 # No other move is under way, so it would wait for ever.
                 move = execution.moves[place]
                 exceeded = budget.exceeded_budget(move.service, move.source, move.to)
-                yield from self._records([execution.set_outcome(place, LEFT, exceeded or TOO_FEW_RUNNING)])
+                yield from _to_results(execution, [execution.set_outcome(place, LEFT, exceeded or TOO_FEW_RUNNING)])
         yield from self._close_if_ended()
         yield from self._set_pace_timer(context)
 
@@ -258,7 +295,7 @@ class PlanExecutor:
                 continue
             service = view.service(move.service)
             assert service is not None, "a checked move is of a service that is there"
-            most, stops = _parallelism(service, view), move.order == STOP_FIRST
+            most, stops = move_parallelism(service, view), move.order == STOP_FIRST
             if (
                 move.round > min(rounds)
                 or arriving[move.to] >= state.settings.arrivals
@@ -285,11 +322,15 @@ class PlanExecutor:
         services = {execution.moves[place].service for place in execution.waiting} if execution is not None else set()
         return [each for each in context.state.made if each.rests_until > context.now and each.service in services]
 
-    def _set_pace_timer(self, context: VettingContext) -> Iterator[Effect]:
+    def _find_next_step(self, context: VettingContext) -> api.Instant | None:
+        """Return when the next monitor or delay ends."""
         ends = [each.monitored_until or context.now for each in self._monitored]
         ends += (record.rests_until for record in self._find_rests(context))
         ends += _find_recoveries(context) if self.execution is not None else ()
-        at = min((end for end in ends if end > context.now), default=None)
+        return min((end for end in ends if end > context.now), default=None)
+
+    def _set_pace_timer(self, context: VettingContext) -> Iterator[Effect]:
+        at = self._find_next_step(context)
         if at is not None and at != self._pace_timer:
             self._pace_timer = at
             yield RebalancerTimer.PACE.set_at(at)
@@ -319,11 +360,11 @@ class PlanExecutor:
 
     def on_begun(self, event: MoveBegun) -> None:
         """Take the task, slot and target that a move really has: for its result, the budgets and the cool-down."""
-        open_move = self._at_mover.setdefault(event.requested, _OpenMove(event.move, None))
+        open_move = self._at_mover.setdefault(event.requested, _OpenMove(event.move))
         planned, actual = open_move.move, event.move
         open_move.move, open_move.new = replace(planned, task=actual.task, slot=actual.slot, to=actual.to), event.new
         self._tasks |= {actual.task, event.new}
-        if open_move.place is not None and self.execution is not None:
+        if self.execution is not None and open_move.execution is self.execution:
             self.execution.set_begun(open_move.place, actual, event.new)
             if self.execution.planned_tasks:
                 changes = {"task": actual.task, "slot": actual.slot, "target": actual.to, "new_task": event.new}
@@ -340,7 +381,7 @@ class PlanExecutor:
         if open_move is None:
             return
         service = context.snapshot.service(open_move.move.service)
-        if event.why and str(event.why) == context.state.blocking_reason:
+        if event.is_cancelled:
             yield from self._finish(open_move, LEFT, event.why)
         elif event.why and not (event.scope == "target" and _is_finished_job(open_move.move, context.snapshot)):
             yield from self._fail(open_move, event.why, event.scope, context)
@@ -350,7 +391,7 @@ class PlanExecutor:
             update = api.update_config(service.spec)
             open_move.monitored_until = api.after(context.now, update.monitor or api.Duration(0))
             self._monitored.append(open_move)
-            if _parallelism(service, context.snapshot):
+            if move_parallelism(service, context.snapshot):
                 until = max(open_move.monitored_until, api.after(context.now, update.delay))
                 self.state_writer.enqueue(lambda state: state.with_last_move(open_move.move.task, rests_until=until))
         yield from self.continue_plan(context)
@@ -410,11 +451,11 @@ class PlanExecutor:
         if all((each.service, each.target) != (service, target) for each in context.state.failures):
             failure = api.FailedMove(at=context.now, service=service, target=target, why=str(why))
             self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
-        for execution in filter(None, (*self.executions, self.execution)):
+        for execution in filter(None, (*self.executions, *self.aside, self.execution)):
             for place in [place for place, new in execution.new_tasks.items() if new == task]:
                 if execution.moves[place].outcome == MOVED:
                     yield _to_result(execution, execution.set_outcome(place, FAILED, why))
-                    if execution is not self.execution:
+                    if execution is not self.execution and not execution.is_active:
                         record = execution.to_record()
                         self.state_writer.enqueue(partial(RebalancerState.with_corrected_plan, plan=record))
 
@@ -427,9 +468,9 @@ class PlanExecutor:
             target = move.to if scope == "target" else api.NodeId("")
             failure = api.FailedMove(at=context.now, service=move.service, target=target, why=str(why))
             self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
-            if self.execution is not None:
-                self.execution.has_lasting_failure = True
-                self.execution.has_new_failure |= not context.state.count_retries(failure)
+            if open_move.execution is not None:
+                open_move.execution.has_lasting_failure = True
+                open_move.execution.has_new_failure |= not context.state.count_retries(failure)
             if open_move.new and move.source and not _is_finished_job(move, context.snapshot):
                 yield PostEvent(self._mover, ReturnRequested(move))
         yield from self._finish(open_move, FAILED, why)
@@ -437,16 +478,10 @@ class PlanExecutor:
     def _finish(self, open_move: _OpenMove, outcome: str, why: api.Reason | str) -> Iterator[Effect]:
         """Set the result of a move. After a failure, the waiting moves of its service are left."""
         self._tasks -= {open_move.move.task, open_move.new}
-        if self.execution is not None and open_move.place is not None:
-            yield from self._records([self.execution.set_outcome(open_move.place, outcome, why)])
-            if outcome == FAILED:
-                yield from self._records(self.execution.leave_waiting(SERVICE_FAILED, open_move.move.service))
-
-    def _records(self, moves: Iterable[Move]) -> Iterator[Effect]:
-        """Return the event record of each move that ended or was left."""
-        for move in moves:
-            assert self.execution is not None, "moves end while their plan is under way"
-            yield _to_result(self.execution, move)
+        if (execution := open_move.execution) is not None:
+            yield _to_result(execution, execution.set_outcome(open_move.place, outcome, why))
+        if outcome == FAILED and self.execution is not None:
+            yield from _to_results(self.execution, self.execution.leave_waiting(SERVICE_FAILED, open_move.move.service))
 
 
 def _find_recoveries(context: VettingContext) -> list[api.Instant]:
@@ -454,6 +489,10 @@ def _find_recoveries(context: VettingContext) -> list[api.Instant]:
     view = context.snapshot
     ends = ((api.after(each.at, RECOVERY_TIME), view.tasks_of(each.service)) for each in context.state.failures)
     return [end for end, tasks in ends if end > context.now and tasks and not any(is_healthy(view, t) for t in tasks)]
+
+
+def _to_results(execution: PlanExecution, moves: Iterable[Move]) -> Iterator[Record]:
+    return (_to_result(execution, move) for move in moves)
 
 
 def _to_result(execution: PlanExecution, move: Move) -> Record:
@@ -465,14 +504,6 @@ def _to_record(move: Move, context: VettingContext) -> MoveRecord:
     # The orchestrator keeps the reason in a label of the new task.
     reason = move.reason if load_promise(context.snapshot, move.service).picks_task else ""
     return MoveRecord(context.now, move.service, move.slot, move.task, move.source, move.to, reason=reason)
-
-
-def _parallelism(service: api.Service, view: Snapshot) -> int:
-    """Return how many moves of the service may be under way, or in their `delay` and `monitor`; 0: any number."""
-    if load_promise(view, service.id).picks_task:
-        return 1
-    update = service.spec.update
-    return 0 if update is None else update.parallelism or int(bool(update.delay))
 
 
 def _has_other_tasks(move: Move, execution: PlanExecution, view: Snapshot) -> bool:

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.rebalancer.hard_rules import find_parted, find_reunions, list_parted
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
+from swarmlab.manager.rebalancer.move_checks import ASLEEP, MoveChecks
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
 from swarmlab.manager.rebalancer.proposer_rules import ProposerRules, create_view
-from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
+from swarmlab.manager.rebalancer.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
+from swarmlab.manager.rebalancer.standstill import StandstillNotes
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.vetting import MoveVetting
@@ -41,22 +42,30 @@ def plan_moves(
     draft = _PlanDraft(context, host, scope, excluded)
     if not context.trigger.waiting:
         draft.add_reunions()
+    reads = host.usage_reads
     answers = [draft.add_proposer(each) for each in proposers]
     first, moves, rules = answers[0], draft.moves, draft.checks.rules
     # Detours have no effect on the result.
     whole = not draft.refused and len(draft.accepted) == len(first.moves) == sum(len(each.moves) for each in answers)
     # One that is still planning does not hold up the others.
     has_final_moves = bool(moves) and any(answer.moves and not answer.again for answer in answers)
-    kept = tuple(each for answer in answers for each in answer.kept)
+    kept = tuple(
+        each for answer in answers for each in answer.kept if not scope.services or each.service in scope.services
+    )
+    reads_usage, refused, standstill = host.usage_reads > reads, tuple(draft.refused.values()), list[str]()
+    # Regular plans would repeat these notes in the log.
+    if context.trigger.kind not in ("drift", "schedule", "repair") and not (context.trigger.waiting or scope.nodes):
+        notes = StandstillNotes(draft.view.after(Moves(moves=moves)), context, proposers, refused)
+        standstill += notes.write(reads_usage=reads_usage)
     return VettedPlan(
         strategy=join_names(proposers),
         version=snapshot.version,
         moves=moves,
         kept=(*kept, *_find_unreplicated(scope, kept, snapshot, rules)),
-        refused=tuple(draft.refused.values()),
+        refused=refused,
         bound=first.bound if whole else 0,
         before=first.imbalance_before,
-        after=first.imbalance_after if whole else _imbalance_after(first, moves, context, host, proposers[0], scope),
+        after=first.imbalance_after if whole else _imbalance_after(first, moves, context, host, proposers[0]),
         next_movable=min(filter(None, (*draft.movable_at, rules.next_movable)), default=None),
         faults=host.caller.pop_faults(),
         again=api.Duration(0) if has_final_moves else max(answer.again for answer in answers),
@@ -66,7 +75,9 @@ def plan_moves(
             *write_notes(moves, snapshot, rules, context.now),
             *write_shared_note(snapshot, rules),
             *write_usage_note(draft.view),
+            *standstill,
         ),
+        reads_usage=reads_usage,
     )
 
 
@@ -81,9 +92,7 @@ class _PlanDraft:
     def __init__(self, context: VettingContext, host: Host, scope: PlanScope, excluded: ExcludedTasks) -> None:
         self._context, self._host, self._scope, self._excluded = context, host, scope, excluded
         self.checks = MoveChecks(context)
-        self.view = create_view(context, host, scope, self.checks.rules)
-        #: Filters and limits may read services outside of the scope.
-        self._whole_view = create_view(context, host, EVERYTHING, self.checks.rules) if scope.services else self.view
+        self.view = create_view(context, host, self.checks.rules)
         #: As in `MoveVetting`; the refused moves by task and target.
         self.moves: tuple[Move, ...] = ()
         self.accepted: list[Move] = []
@@ -94,7 +103,7 @@ class _PlanDraft:
         """Add moves that join the tasks again which an unfinished plan has parted: all of a set, or none."""
         tried: set[tuple[api.ServiceId, api.NodeId]] = set()
         while self._context.state.parted and len(tried) < MOST_REUNIONS:
-            view, moves, accepted = self._whole_view.after(Moves(moves=self.moves)), self.moves, self.accepted
+            view, moves, accepted = self.view.after(Moves(moves=self.moves)), self.moves, self.accepted
             parted = find_parted(view, self._context.state.parted)
             broken = next((each for each in parted if (each.service_id, each.node_id) not in tried), None)
             if broken is None:
@@ -125,6 +134,8 @@ class _PlanDraft:
             # Half of a swap may make the balance worse, and the next plan would undo it.
             staying = {move.source for move in refused if api.to_reason(move.why).code != "budget"}
             is_torn = proposer.aim == "spread" and any(move.to in staying for move in self.accepted[len(earlier) :])
+            # Other moves in place of those that follow soon would be needless.
+            refused = [move for move in refused if is_torn or move.why not in (ASLEEP, RESTING)]
             if (self.accepted != earlier and not is_torn) or not rules.add_refusals(refused, proposer.aim):
                 break
             self.moves, self.accepted = before, earlier
@@ -141,7 +152,7 @@ class _PlanDraft:
         moves = [move for move in moves if not scope.services or move.service in scope.services]
         if not moves:
             return []
-        vetting = MoveVetting(self._context, self.checks, self._whole_view, self._host, placing)
+        vetting = MoveVetting(self._context, self.checks, self.view, self._host, placing)
         vetting.vet([*self.accepted, *(move for move in moves if move.task not in moved)])
         twice = [replace(move, outcome="refused", why=_MOVED_ALREADY) for move in moves if move.task in moved]
         self.moves, self.accepted = vetting.moves, vetting.accepted
@@ -172,7 +183,7 @@ def _find_unreplicated(
 
 
 def _imbalance_after(
-    wanted: Moves, moves: Sequence[Move], context: VettingContext, host: Host, proposer: MoveProposer, scope: PlanScope
+    wanted: Moves, moves: Sequence[Move], context: VettingContext, host: Host, proposer: MoveProposer
 ) -> float:
     """Return the imbalance that the proposer finds after the accepted moves alone."""
     if not moves or not wanted.imbalance_before:
@@ -182,4 +193,4 @@ def _imbalance_after(
     groups = [(api.Update(replace(task, node_id=to)),) for task, to in tasks if task is not None]
     moved = context._replace(snapshot=apply(snapshot, groups, context.now, snapshot.version + 1).snapshot)
     rules = SlotRules(moved)
-    return host.rebalance(create_view(moved, host, scope, rules), context.trigger, proposer).imbalance_before
+    return host.rebalance(create_view(moved, host, rules), context.trigger, proposer).imbalance_before

@@ -40,7 +40,9 @@ class PreferenceGuard:
                 for each in preference_costs(pod, group.service, self._view.table):
                     worse = (each.costs > each.costs[counts == counts.max()].min()) & (not each.spreads)
                     if np.any(worse):
-                        found.append(Refusals(read_only(worse), f"{each.name} is met less", plugin="moves"))
+                        found.append(
+                            Refusals(read_only(worse), f"{each.name} is met less", plugin="moves", kind="closed")
+                        )
         return self._refusals[group.service]
 
     def check(self, done: SchedulerView, move: Move) -> api.Reason | None:

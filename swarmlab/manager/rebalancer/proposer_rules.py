@@ -11,25 +11,24 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.node_losses import NodeLosses
-from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets
+from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets, find_room
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
 
 
-def create_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
+def create_view(context: VettingContext, host: Host, rules: SlotRules) -> SchedulerView:
     """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
     columns = SchedulerColumns()
     columns.reset(context.snapshot)
-    columns.losses, columns.on_hold = NodeLosses(context.losses), context.flapping
+    columns.restore_failure_history(context.history)
+    columns.on_hold = context.flapping
     # The version of the view is the seed: a plan that was shown is made again when it is requested.
     rng = random.Random(context.snapshot.version)
-    view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
+    view = columns.cluster_view(context.snapshot, context.now, rng, host)
     view.set_move_rules(rules)
     closed = rules.closed_nodes(view.nodes)
     if view.table.base.pod_services and not context.is_emptying:
@@ -72,7 +71,7 @@ class ProposerRules(SlotRules):
         if view.branch != self._branch:
             self._branch, self._targets = view.branch, {}
         if key not in self._targets:
-            room = (view.with_replaced(task.id).capacity(view.group_of(task.service)) > 0) & ~nodes.on_hold
+            room = find_room(view, move)
             self._targets[key] = room & ~find_breaking_targets(view, move, room)
         targets = self._targets[key].copy()
         left = (node for node in self.left_nodes(task.service, task.slot) if self.check_return(replace(move, to=node)))

@@ -52,6 +52,7 @@ from swarmlab.manager.rebalancer.room import RoomPlans
 from swarmlab.manager.rebalancer.settings import format_settings
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.task_states import has_stopped
 from swarmlab.plugin import Host, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
@@ -77,6 +78,7 @@ class Rebalancer:
             plan.
         on_plan: Called with each automatic plan.
         mover: Name of the component that makes the moves.
+        read_failures: Returns the recent failures that the scheduler has counted.
     """
 
     name = REBALANCER
@@ -89,22 +91,30 @@ class Rebalancer:
         continues: PlanningMemory | None = None,
         on_plan: Callable[[PlanWithContext], None] | None = None,
         mover: str = ORCHESTRATOR,
+        read_failures: Callable[[], FailureHistory] = FailureHistory,
     ) -> None:
+        self._read_failures = read_failures
         self._host = host
         self._mover = mover
         self._on_plan = on_plan
         self._continues = continues
         self._settle = settle
+        #: Called after each event with the nodes that moves need, so that they wake or stay awake.
+        self.on_nodes_awaited: Callable[[frozenset[api.NodeId]], None] | None = None
         self._reset(EMPTY, api.Instant(0), 1)
 
     def _reset(self, view: Snapshot, now: api.Instant, number: int) -> None:
-        self.term = RebalancerTerm(self._host, view, now, number, self._mover)
+        self.term = RebalancerTerm(self._host, view, now, number, self._mover, self._read_failures)
         self.automatic = AutomaticPlans(self.term, self._settle, self._on_plan)
         self._room = RoomPlans(self.term, self._settle)
         self._past = PastMoves(self.term)
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = [*self._on_event(event, now), *self.automatic.check_proposers(now)]
+        if self.term.executor.execution is not None:
+            effects += self._run_executor(self.automatic.set_plan_aside(now, is_awaited=self._room.is_held_up), now)
+        if self.on_nodes_awaited is not None:
+            self.on_nodes_awaited(self.automatic.awaited_nodes)
         effects += self.term.executor.state_writer.propose(self.term.view)
         return effects
 
@@ -229,11 +239,13 @@ class Rebalancer:
     def _run_executor(self, effects: Iterator[Effect], now: api.Instant) -> Iterator[Effect]:
         """Return the effects of the plan executor. If they end a plan, the next one may be due."""
         executor = self.term.executor
-        was_busy, execution = executor.is_busy, executor.execution
+        could_begin, execution, aside = executor.can_begin(now), executor.execution, len(executor.aside)
         yield from effects
         if executor.execution is None and execution is not None:
             yield from self.automatic.on_plan_ended(execution, now)
-        if was_busy and not executor.is_busy:
+        if len(executor.aside) < aside:
+            yield from self.automatic.plan_again(now)
+        if not could_begin and executor.can_begin(now):
             yield from self.automatic.start_settle_timer(now)
 
 

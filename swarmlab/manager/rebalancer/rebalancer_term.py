@@ -12,6 +12,7 @@ from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
 from swarmlab.manager.rebalancer.state import RebalancerState, load_state
 from swarmlab.manager.rebalancer.triggers import PendingTriggers
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.plugin import Host, Trigger
 from swarmlab.store import Snapshot
 
@@ -19,7 +20,16 @@ from swarmlab.store import Snapshot
 class RebalancerTerm:
     """The cluster, the stored state, and the executor of all plans. `number` and `mover` are for that executor."""
 
-    def __init__(self, host: Host, view: Snapshot, now: api.Instant, number: int, mover: str) -> None:
+    def __init__(
+        self,
+        host: Host,
+        view: Snapshot,
+        now: api.Instant,
+        number: int,
+        mover: str,
+        read_failures: Callable[[], FailureHistory],
+    ) -> None:
+        self._read_failures = read_failures
         self.host, self.view, self.number = host, view, number
         self.state = load_state(view)
         self.triggers = PendingTriggers(view, self.state.suspects, self.state.settings, now)
@@ -40,7 +50,8 @@ class RebalancerTerm:
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
         """Return the context in which a plan is vetted now."""
         nodes = self.triggers.arrivals
-        return VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, nodes.losses.times)
+        history = self._read_failures()._replace(lost=nodes.losses.times)
+        return VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, history)
 
     def context(self, now: api.Instant) -> VettingContext:
         """Return the context for the executor, which takes the trigger from its own plan."""

@@ -18,7 +18,7 @@ from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.manager.scheduler.columns.demand import group_of_service
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.manager.task_states import is_live
+from swarmlab.manager.task_states import waits_for_room
 from swarmlab.plugin import Host, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.store import Snapshot
@@ -36,11 +36,6 @@ class RoomRequest(NamedTuple):
     counts: Mapping[api.ServiceId, int]
     #: Name of the gang; empty if each task may start alone.
     gang: str = ""
-
-
-def waits_for_room(task: api.Task) -> bool:
-    """Return whether the scheduler has found no node for the task."""
-    return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
 
 
 def find_waiting(view: Snapshot, host: Host, services: Iterable[api.ServiceId] = ()) -> list[RoomRequest]:
@@ -97,6 +92,8 @@ class RoomPlans:
         self._tried: set[api.ServiceId] = set()
         #: When the next turn is; None if no task waits.
         self._next_turn: api.Instant | None = None
+        #: Whether the last turn had to wait for another plan.
+        self.is_held_up = False
         #: When tasks may move that had to stay in these turns.
         self._movable_at: list[api.Instant] = []
 
@@ -121,11 +118,12 @@ class RoomPlans:
 
     def on_timer(self, now: api.Instant) -> Iterator[Effect]:
         """Make room for the next waiting tasks. After the last ones, begin again later."""
-        term, self._next_turn = self._term, None
+        term, self._next_turn, self.is_held_up = self._term, None, False
         settings, soon = term.state.settings, api.Instant(now + MAX_SETTLE_PERIODS * self._settle)
         if not self._makes_room or term.state.blocking_reason:
             return
-        if term.executor.is_busy:
+        self.is_held_up = not term.executor.can_begin(now)
+        if self.is_held_up:
             yield from self._set_timer(soon)
         elif not settings.is_open(now):
             yield from self._set_timer(settings.next_opening(now))

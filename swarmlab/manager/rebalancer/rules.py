@@ -10,6 +10,7 @@
 | the mover cannot keep the order | the task stays | `check_service` |
 | the mover's writes stop other tasks | the task stays | `check_task`, `check_target` |
 | a failure is repeated | the node takes no further move of the service | `closed_nodes` |
+| the new task fails as others did | nor does a node that the scheduler avoids for it | `closed_nodes` |
 
 `PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
 limit the number of moves, are in `state.py` beside the moves that they count.
@@ -46,10 +47,11 @@ from swarmlab.manager.moves import (
     load_promise,
     update_order,
 )
-from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.scheduler.object_views import to_task_view
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
+from swarmlab.plugin.decisions import RefusalKind
 from swarmlab.plugin.move_rules import (
     JOBS,
     NODE_ADDRESS,
@@ -84,6 +86,10 @@ _LABELS = {
 }
 _JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 
+#: An automatic plan waits at most so long for the `delay` or `monitor` of one service while others could move.
+LONG_WAIT = api.Duration(10 * api.SECOND)
+
+RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
 UNREADABLE_IMAGE = api.Reason(
     "volume",
     "its image cannot be read, and may declare a volume, so it stays; pull the image on the manager of a Docker Swarm, "
@@ -102,8 +108,10 @@ class VettingContext(NamedTuple):
     now: api.Instant
     #: Nodes that have joined or returned less than `return-wait` ago.
     arrived: Collection[api.NodeId] = ()
-    #: Recent losses of nodes, for `NodeTable.suspect`.
-    losses: LossTimes = ()
+    #: Recent failures of tasks and losses of nodes, for `NodeTable.failures_of` and `NodeTable.suspect`.
+    history: FailureHistory = FailureHistory()
+    #: The only services whose tasks may move; empty: all.
+    services: Collection[api.ServiceId] = ()
     #: Nodes that the plan empties.
     emptied: Collection[api.NodeId] = ()
     #: The plan only finds spare nodes. It assumes that all owners have opted in.
@@ -134,7 +142,10 @@ class SlotRules(MoveRules):
         #: The last move of each slot, and of each slot from each node.
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
         self._last_from: dict[tuple[api.ServiceId, int], dict[api.NodeId, MoveRecord]] = {}
+        self._rests: dict[api.ServiceId, list[api.Instant]] = {}
         for move in () if context.is_emptying else state.made:
+            if move.rests_until > context.now + LONG_WAIT:
+                self._rests.setdefault(move.service, []).append(move.rests_until)
             self._last[move.service, move.slot] = move
             if not (move.undone or move.may_return):
                 self._last_from.setdefault((move.service, move.slot), {})[move.source] = move
@@ -142,6 +153,8 @@ class SlotRules(MoveRules):
         self._failures: dict[api.ServiceId, dict[api.NodeId, str]] = {}
         for failure in state.failures:
             self._failures.setdefault(failure.service, {})[failure.target] = failure.why
+        #: {service: {node that the scheduler avoids for it: until when}}
+        self._faulty = context.history.find_faulty(context.snapshot, context.now)
         self._arrived = () if self._is_requested else context.arrived
         self._promises: dict[api.ServiceId, MovePromise] = {}
         #: Caches of what the mover's writes would disturb: those of a node, and all for the move of a service from it.
@@ -166,6 +179,8 @@ class SlotRules(MoveRules):
         return super().allows(service, what)
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
+        if self._context.services and service.id not in self._context.services:
+            return api.Reason("policy", "the plan is for other services")
         why, found = super().check_service(service, trigger), self._snapshot.service(service.id)
         if why == NOT_REPLICATED and (objection := self.promise_of(service.id).objection):
             return api.Reason("policy", "{}", (objection,))
@@ -191,6 +206,14 @@ class SlotRules(MoveRules):
         if promise.only_on_request and not is_requested:
             return api.Reason("recent", "{}", (promise.only_on_request,))
         return None
+
+    def check_pace(self, service: api.Service) -> api.Reason | None:
+        """Return `RESTING` if an automatic plan would wait long for the next move of the service."""
+        ends = () if self._is_requested else sorted(self._rests.get(service.id, ()))
+        if not (ends and 0 < (most := move_parallelism(service, self._snapshot)) <= len(ends)):
+            return None
+        self._postpone(ends[-most])
+        return RESTING
 
     def _find_local_data(self, service: ServiceView) -> api.Reason | None:
         """Return the volume that keeps a task of the service on its node, whatever the order of the move."""
@@ -317,7 +340,10 @@ class SlotRules(MoveRules):
         return self._check_arrival(service, node.id)
 
     def _check_arrival(self, service: api.ServiceId, node: api.NodeId) -> api.Reason | None:
-        """Return which other task Docker would stop if a task of the service came to the node."""
+        """Return why a task of the service would do harm on the node: it fails there, or Docker stops another one."""
+        if until := self._faulty.get(service, {}).get(node):
+            self._postpone(until)
+            return api.Reason("target", "its tasks have failed there repeatedly")
         effect = self._find_bystander(node) if self.is_moved_by_docker(service) else ""
         overlay = find_changed_overlay(self._snapshot, service, node) if effect else ""
         return explain_node_write(self._snapshot, node, effect, overlay) if overlay else None
@@ -327,11 +353,15 @@ class SlotRules(MoveRules):
         labelled = [node.id for node in self._snapshot.nodes() if is_closed(node)]
         is_docker = any(self.is_moved_by_docker(service.id) for service in self._snapshot.services())
         fragile = [node.id for node in self._snapshot.nodes() if self._find_bystander(node.id)] if is_docker else []
-        if not (labelled or self._arrived or self._failures or fragile):
+        if not (labelled or self._arrived or self._failures or self._faulty or fragile):
             return None
 
         def check_arrivals(service: api.ServiceId) -> dict[api.NodeId, api.Reason]:
-            return {node: why for node in fragile if (why := self._check_arrival(service, node))}
+            return {
+                node: why
+                for node in (*fragile, *self._faulty.get(service, ()))
+                if (why := self._check_arrival(service, node))
+            }
 
         return ClosedNodes(nodes, labelled, self._arrived, self._failures, check_arrivals)
 
@@ -341,7 +371,7 @@ class SlotRules(MoveRules):
 
 
 class ClosedNodes:
-    """Filter of the nodes that take no moves. Those of the filter "moves" are closed for a time, as full ones are."""
+    """Filter of the nodes that take no moves."""
 
     def __init__(
         self,
@@ -353,24 +383,32 @@ class ClosedNodes:
     ) -> None:
         self._nodes, self._failures, self._check_arrivals = nodes, failures, check_arrivals
         self._for_all = [
-            *self._refuse(labelled, f"the label {MoveRules.POLICY}=never", "no-moves"),
-            *self._refuse(arrived, "return-wait is not over", "moves"),
+            *self._refuse(labelled, f"the label {MoveRules.POLICY}=never", "node"),
+            *self._refuse(arrived, "return-wait is not over"),
         ]
 
     def __call__(self, group: Group) -> list[Refusals]:
         reason = "a move has failed ('swarmlab rebalance resume' allows another)"
-        refusals = [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason, "moves")]
+        refusals = [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason)]
         for node, why in self._check_arrivals(group.service).items():
-            refusals += self._refuse((node,), str(why), "moves")
+            refusals += self._refuse((node,), str(why))
         return refusals
 
-    def _refuse(self, ids: Collection[api.NodeId], reason: str, name: str) -> list[Refusals]:
+    def _refuse(self, ids: Collection[api.NodeId], reason: str, kind: RefusalKind = "closed") -> list[Refusals]:
         places = [place for node in ids if (place := self._nodes.index(node)) is not None]
         if not places:
             return []
         mask = np.zeros(len(self._nodes), np.bool_)
         mask[places] = True
-        return [Refusals(mask, reason, plugin=name)]
+        return [Refusals(mask, reason, plugin="moves" if kind == "closed" else "no-moves", kind=kind)]
+
+
+def move_parallelism(service: api.Service, view: Snapshot) -> int:
+    """Return how many moves of the service may be under way, or in their `delay` and `monitor`; 0: any number."""
+    if load_promise(view, service.id).picks_task:
+        return 1
+    update = service.spec.update
+    return 0 if update is None else update.parallelism or int(bool(update.delay))
 
 
 def is_closed(node: api.Node) -> bool:

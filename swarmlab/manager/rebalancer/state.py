@@ -181,7 +181,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     def with_plan(self, plan: PlanRecord) -> "RebalancerState":
         """Return the state with this plan, which replaces an earlier record of it."""
         others = tuple(each for each in self.plans if each.number != plan.number)
-        return replace(self, plans=(*others, plan)[-PLANS:])
+        return replace(self, plans=tuple(sorted((*others, plan), key=lambda each: each.number))[-PLANS:])
 
     def with_corrected_plan(self, plan: PlanRecord) -> "RebalancerState":
         """Return the state with this record in place of an earlier one of the plan, if it still has one."""

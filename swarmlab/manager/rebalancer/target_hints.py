@@ -4,11 +4,10 @@ from collections import Counter
 from collections.abc import Sequence
 
 import numpy as np
-from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Flags, LocalSearch, Move, Placement, Plan, SearchProblem
+from swarmlab.plugin import Flags, LocalSearch, Move, RunningProblem
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 2
@@ -32,10 +31,7 @@ def propose_targets(
     home = np.zeros((len(nodes), len(groups)), np.int32)
     for move in moves:
         home[nodes.index(move.source), columns[move.service]] += 1
-    without = view.after(Plan(tuple(Placement.of(each.id, -home[:, at]) for at, each in enumerate(groups))))
-    problem = SearchProblem.of(groups, without)
-    problem.groups = [replace(group, priority=0) for group in groups]
-    problem.free, problem.frozen[:] = np.maximum(problem.free, np.einsum("rg,ng->rn", problem.need, home)), False
+    problem = RunningProblem.of_running(groups, view, home, keeps_tiers=False)
     search = LocalSearch(problem, home * ~emptied[:, None], STEPS * bool(candidates) + 500 + STEPS_EACH * len(moves))
     state, emptied = search.state, emptied.copy()
     search.open[:] = nodes.ready & ~nodes.on_hold & ~emptied

@@ -45,7 +45,7 @@ class TargetSearch:
     def __init__(self, view: SchedulerView, rules: SlotRules) -> None:
         self._view, self._rules, nodes = view, rules, view.nodes
         self._group_of = cache(view.group_of)
-        self._count_targets = cache(lambda service: int(view.capacity(self._group_of(service)).sum()))
+        self._count_targets = cache(lambda service: int(view.move_capacity(self._group_of(service)).sum()))
         self._is_open = ~nodes.on_hold
         self._cpu, self._memory = (int(each.max(initial=1)) for each in (nodes.cpu_total, nodes.memory_total))
         #: How often the nodes were filtered for a task: a measure of the work so far.
@@ -110,7 +110,7 @@ class TargetSearch:
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
         """Search depth first, with the fullest target first. Tasks that only some nodes take choose before others."""
         self.hints = propose_targets(self._view, moves, emptied)[1]
-        options = cache(lambda service: int(self._view.capacity(self._group_of(service))[~emptied].sum()))
+        options = cache(lambda service: int(self._view.move_capacity(self._group_of(service))[~emptied].sum()))
         moves = sorted(moves, key=lambda move: (self._follows(move), options(move.service)))
         made: list[Move] = []
         # Each entry holds a branch, so those that backtracking cannot reach are dropped.
@@ -152,7 +152,7 @@ class TargetSearch:
                 yield TargetChoice(view.after(Moves(moves=(made,))), (made,))
 
     def _find_targets(self, view: SchedulerView, group: Group, emptied: Flags) -> Ints:
-        allowed = (view.capacity(group) > 0) & self._is_open & ~emptied
+        allowed = (view.move_capacity(group) > 0) & ~emptied
         if self._rules.is_moved_by_docker(group.service):
             # Docker takes a node with the fewest tasks of the service. Only nodes without any can be excluded.
             counts = view.nodes.tasks_of(group.service)

@@ -30,7 +30,9 @@ class PlanScope(NamedTuple):
 
     def widen(self, context: VettingContext) -> VettingContext:
         """Return the context with the rules of this scope. Raises `InvalidSpec` for a wrong `allow` or `shared`."""
-        context = context._replace(emptied=frozenset(self.empty), finds_spare=self.spare)
+        context = context._replace(
+            emptied=frozenset(self.empty), finds_spare=self.spare, services=frozenset(self.services)
+        )
         if not self.allow and not self.shared:
             return context
         before = context.state.settings
@@ -71,3 +73,5 @@ class VettedPlan(NamedTuple):
     nodes: tuple[api.RebalanceNode, ...] = ()
     #: `RebalancerState.parted` once the plan has begun.
     parted: tuple[api.ServiceId, ...] = ()
+    #: Whether a proposer has read the measured usage.
+    reads_usage: bool = False

@@ -14,11 +14,12 @@ from swarmlab.manager.rebalancer.hard_rules import (
     find_breaking_targets,
     find_broken_rule,
     find_lack,
+    find_room,
     find_spoiling_moves,
     index_of,
     sort_together,
 )
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
+from swarmlab.manager.rebalancer.move_checks import ASLEEP, MoveChecks
 from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import MoveBudget
@@ -102,10 +103,12 @@ class MoveVetting:
         done, has_pods = self._view, bool(self._view.table.base.pod_services)
         for move in wanted:
             why, outcome = self._checks.permanent_objection(move), "refused"
-            if not why:
+            if self._wakes(move):
+                why, outcome = budget.exceeded_budget(move.service, move.source, move.to) or ASLEEP, "later"
+            elif not why:
                 why, outcome = self._checks.temporary_objection(move), "later"
                 other = self._checks.find_substitute(move, planned) if why else None
-                if other is not None:
+                if other is not None and not self._view.uses_more(other.task, move.task):
                     planned.add(other.task)
                     move, why = other, None
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
@@ -122,6 +125,13 @@ class MoveVetting:
                 waiting.append(move)
                 done = done.after(Moves(moves=(move,))) if has_pods or is_docker else done
         return waiting, refused
+
+    def _wakes(self, move: Move) -> bool:
+        """Return whether the target sleeps, and the move waits for nothing but its boot."""
+        view, at = self._view, index_of(self._view, move.to)
+        if not view.nodes.asleep[at] or self._checks.check_departure(move):
+            return False
+        return bool(find_room(view, move)[at])
 
     def _find_excluded(self, done: SchedulerView, move: Move) -> set[api.NodeId]:
         """Return the nodes on which the task would break a term, a filter or a limit."""
@@ -214,9 +224,9 @@ class MoveVetting:
         nodes, planned = done.nodes, {*done.moved_tasks, *(move.task for move in waiting)}
         names = nodes.hostnames
         for move in waiting:
-            room = done.capacity(done.group_of(move.service)) > 0
+            room = done.with_replaced(move.task).move_capacity(done.group_of(move.service)) > 0
             target = index_of(done, move.to)
-            for third in np.flatnonzero(room & nodes.ready & ~nodes.on_hold).tolist():
+            for third in np.flatnonzero(room).tolist():
                 if self._detours == DETOURS or nodes.ids[third] in (move.source, move.to):
                     continue
                 self._detours += 1

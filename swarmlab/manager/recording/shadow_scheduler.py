@@ -127,8 +127,8 @@ class ShadowScheduler:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""
         self.host.caller.block(frame.left_out)
         trigger = Trigger(frame.trigger, frame.nodes)
-        state, losses = load_state(self._view), self._columns.losses.times
-        context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, losses)
+        state, history = load_state(self._view), self._columns.failure_history()
+        context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, history)
         return plan_moves(context, self.host, self.host.registry.find_proposers())
 
     def pop_faults(self) -> tuple[PluginError, ...]:

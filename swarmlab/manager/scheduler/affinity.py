@@ -31,6 +31,7 @@ from swarmlab.plugin import (
     level,
     read_only,
 )
+from swarmlab.plugin.decisions import ScoreKind
 
 #: Allowance of a domain without a limit.
 UNLIMITED = np.iinfo(np.int64).max
@@ -76,7 +77,9 @@ def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNo
         by = f"{resolved.plugin}: {format_term(term)}"
         if resolved.owner != group.service:
             by += f" (of {resolved.owner})"
-        found.append(Scores(read_only(values.astype(np.float64, copy=False)), term.weight, by))
+        kind: ScoreKind = "tasks" if term.is_about_tasks and not resolved.choices else "nodes"
+        kind = "choices" if resolved.choices and term.hard else kind
+        found.append(Scores(read_only(values.astype(np.float64, copy=False)), term.weight, by, kind))
     return found
 
 
@@ -259,7 +262,7 @@ def _refusal(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Re
     if not mask.any():
         return None
     if not term.is_about_tasks:
-        return Refusals(read_only(mask), f"{term.node} does not hold", plugin=resolved.plugin)
+        return Refusals(read_only(mask), f"{term.node} does not hold", plugin=resolved.plugin, kind="node")
     services, most = resolved.aims, resolved.allowed if term.avoid else 1
     if resolved.owner != group.service and not term.most:
         services, most = (resolved.owner,), 0
@@ -267,7 +270,15 @@ def _refusal(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Re
     need = np.broadcast_to(np.int64(most), codes.shape)
     unit = ALLOWED if term.avoid else WANTED
     reason = _reason(resolved, group, table)
-    return Refusals(read_only(mask), reason, need, read_only(there[codes]), unit, resolved.plugin)
+    return Refusals(
+        read_only(mask),
+        reason,
+        need,
+        read_only(there[codes]),
+        unit,
+        resolved.plugin,
+        "apart" if term.avoid else "partner",
+    )
 
 
 def _ranked_refusal(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Refusals:
@@ -330,7 +341,7 @@ def cap_per_domain(
     # One entry for each task that a node could take, with the tasks of the service that the node has before it.
     node = np.repeat(at, room[at])
     step = np.arange(len(node)) - np.repeat(np.cumsum(room[at]) - room[at], room[at])
-    keys = (-room[node], -table.tasks[node]) if packs else (table.tasks[node] - own[node], own[node] + step)
+    keys = (-room[node], -table.guests[node]) if packs else (table.tasks[node] - own[node], own[node] + step)
     order = np.lexsort((node, *keys, codes[node]))
     domain = codes[node[order]]
     first = np.searchsorted(domain, domain)
@@ -434,13 +445,15 @@ def _of_service(
     for text, mask in violated:
         for task, at in placed:
             if mask[at]:
-                yield to_violation(service, task, view.node(node_of(task)), text, f"{text} does not hold")
+                yield to_violation(service, task, view.node(node_of(task)), text, f"{text} does not hold", "constraint")
     for resolved in terms:
         for task, reason in _find_broken(resolved, placed, table):
-            yield to_violation(service, task, view.node(node_of(task)), format_term(resolved.term), reason)
+            yield to_violation(service, task, view.node(node_of(task)), format_term(resolved.term), reason, "affinity")
 
 
-def to_violation(service: api.Service, task: api.Task, node: api.Node | None, term: str, reason: str) -> api.Violation:
+def to_violation(
+    service: api.Service, task: api.Task, node: api.Node | None, term: str, reason: str, kind: str
+) -> api.Violation:
     """Return the violation of a term by a task on this node."""
     assert node is not None, "every place of the table is a node of the view"
     return api.Violation(
@@ -452,6 +465,7 @@ def to_violation(service: api.Service, task: api.Task, node: api.Node | None, te
         hostname=api.node_name(node),
         term=term,
         reason=reason,
+        kind=kind,
     )
 
 

@@ -155,11 +155,11 @@ class CommonRefusals(NamedTuple):
 
 def _common_refusals(group: Group, table: BranchNodeTable) -> CommonRefusals:
     def compute() -> CommonRefusals:
-        unready = _non_empty([Refusals(read_only(~table.ready), REASONS[READY], plugin=READY)])
+        unready = _non_empty([Refusals(read_only(~table.ready), REASONS[READY], plugin=READY, kind="unready")])
         found = _drivers(group, table) if group.drivers else []
         if group.constraints:
             mask = constraint_violations(group.constraints, table)
-            found.append(Refusals(mask, REASONS[CONSTRAINTS], plugin=CONSTRAINTS))
+            found.append(Refusals(mask, REASONS[CONSTRAINTS], plugin=CONSTRAINTS, kind="node"))
         unsuitable = _non_empty([*found, _platform(group, table)] if group.platforms else found)
         suitable = unmasked([refusal.mask for refusal in unsuitable], 0) & table.ready if unsuitable else table.ready
         return CommonRefusals(unready, unsuitable, suitable, read_only(suitable.astype(np.int64)))
@@ -190,13 +190,20 @@ def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     for name, unreached in _unreached(group, table).items() if _OWN_OVERLAY in group.drivers else ():
         mask = np.fromiter((node_id in unreached for node_id in table.ids), np.bool_, len(table))
         refused.append(
-            Refusals(read_only(mask), f"network {name} has a trouble that 'swarmlab doctor' names", plugin=NETWORK)
+            Refusals(
+                read_only(mask),
+                f"network {name} has a trouble that 'swarmlab doctor' names",
+                plugin=NETWORK,
+                kind="node",
+            )
         )
     if POD_LABEL in group.labels:
         refused += pod_refusals(group, table)
     if has_cluster_volumes(group.spec):
         # Earlier versions accepted such services, but nothing provides their volumes.
-        refused.append(Refusals(read_only(np.ones(len(table), np.bool_)), REASONS[VOLUMES], plugin=VOLUMES))
+        refused.append(
+            Refusals(read_only(np.ones(len(table), np.bool_)), REASONS[VOLUMES], plugin=VOLUMES, kind="node")
+        )
     return refused
 
 
@@ -236,7 +243,7 @@ def _resources(group: Group, table: BranchNodeTable) -> list[Refusals]:
         if not _suffices(have, need):
             # One number for all nodes, without a copy for each.
             needs = np.ndarray(have.shape, np.int64, int(need).to_bytes(8, sys.byteorder, signed=True), 0, (0,))
-            found.append(Refusals(read_only(have < need), REASONS[RESOURCES], needs, have, unit, RESOURCES))
+            found.append(Refusals(read_only(have < need), REASONS[RESOURCES], needs, have, unit, RESOURCES, "room"))
     return found
 
 
@@ -251,7 +258,7 @@ def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
     for name in (DRIVER, NETWORK):
         if drivers := tuple(driver for driver in group.drivers if _is_carrier(*driver) == (name == NETWORK)):
             mask = _by_text(table.base, DRIVERS, drivers, partial(lacks_driver, drivers))
-            refused.append(Refusals(mask, REASONS[name], plugin=name))
+            refused.append(Refusals(mask, REASONS[name], plugin=name, kind="node"))
     return refused
 
 
@@ -325,7 +332,7 @@ def constraint_violations(constraints: tuple[str, ...], table: BranchNodeTable) 
 
 def _platform(group: Group, table: BranchNodeTable) -> Refusals:
     mask = _by_text(table.base, PLATFORM, group.platforms, partial(lacks_platform, group))
-    return Refusals(mask, REASONS[PLATFORMS], plugin=PLATFORMS)
+    return Refusals(mask, REASONS[PLATFORMS], plugin=PLATFORMS, kind="node")
 
 
 def lacks_platform(group: Group, reported: str) -> bool:
@@ -343,7 +350,7 @@ def _host_ports(group: Group, table: BranchNodeTable) -> Refusals:
     taken = np.zeros(len(table), np.bool_)
     for port in group.host_ports:
         taken |= table.port_users(port) > 0
-    return Refusals(read_only(taken), REASONS[HOST_PORTS], plugin=HOST_PORTS)
+    return Refusals(read_only(taken), REASONS[HOST_PORTS], plugin=HOST_PORTS, kind="room")
 
 
 def _max_replicas(group: Group, table: BranchNodeTable) -> Refusals:
@@ -351,6 +358,7 @@ def _max_replicas(group: Group, table: BranchNodeTable) -> Refusals:
         read_only(table.limited_tasks(group) >= group.max_replicas),
         REASONS[MAX_REPLICAS],
         plugin=MAX_REPLICAS,
+        kind="count",
     )
 
 

@@ -25,35 +25,54 @@ class GangPlan(NamedTuple):
 def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host) -> GangPlan:
     """Return the strategies' plans for `requested`, without the gangs and jobs that cannot be placed as a whole.
 
-    The strategies plan again without these gangs, so that other groups can use the room that a part of a gang would
-    take. A gang also waits until all tasks of its replicated services exist.
+    Strategies get all of them at first, also those without room, so that they can let later ones wait. If one is placed
+    in part, they plan again without it, and without all that are larger than the free room. Others that were placed in
+    part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist.
     """
-    if not host.hooks.gangs:
-        return _plan_with_jobs(requested, view, host)
-    gangs: dict[str, list[Group]] = {}
+    #: {("job" or "gang", name): its groups}
+    units: dict[tuple[str, str], list[Group]] = {}
     for group in requested:
-        name = host.gang(group)
-        if name:
-            gangs.setdefault(name, []).append(group)
-    waiting: dict[str, api.Shortage] = {}
-    all_groups, attempts = requested, Counter[str]()
-    incomplete = {name: why for name, why in _incomplete(gangs, view, host).items() if why}
+        if group.job:
+            units.setdefault(("job", group.job), []).append(group)
+    gangs: dict[str, list[Group]] = {}
+    for group in requested if host.hooks.gangs else ():
+        if name := host.gang(group):
+            gangs.setdefault(name, units.setdefault((GANG, name), [])).append(group)
+    groups = view.order_tied(requested)
+    if not units:
+        return GangPlan(host.plan_groups(groups, view), {})
+    waiting, attempts = dict[str, api.Shortage](), Counter[str]()
+    dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
     while True:
-        for name, why in incomplete.items():
-            waiting |= {group.id: api.Shortage(GANG, f"gang {name}: {why}", 0) for group in gangs.pop(name)}
-        requested = [group for group in requested if group.id not in waiting]
-        parts, waiting_jobs = _plan_with_jobs(requested, view, host)
+        for (kind, name), why in dropped.items():
+            waiting |= {group.id: api.Shortage(GANG, f"{kind} {name}: {why}", 0) for group in units.pop((kind, name))}
+        groups = [group for group in groups if group.id not in waiting]
+        parts = host.plan_groups(groups, view)
         placed = _count_placed(parts)
-        incomplete = {}
-        for name, groups in gangs.items():
-            wanted, found = sum(group.count for group in groups), sum(placed[group.id] for group in groups)
-            if found < wanted:
-                incomplete[name] = f"room for {found} of {wanted} tasks"
-        if behind := _find_dependent((gangs[name] for name in incomplete), placed, attempts):
-            requested = sorted(requested, key=lambda group: group.id in behind)
-            incomplete = {}
-        elif not incomplete:
-            return GangPlan((*parts, *_empty_plans(all_groups, waiting, host)), {**waiting_jobs, **waiting})
+        if behind := _find_dependent(gangs.values(), placed, attempts) - waiting.keys():
+            groups, dropped = sorted(groups, key=lambda group: group.id in behind), {}
+        elif not (dropped := _find_unfitting(units, placed, view)):
+            return GangPlan((*parts, *_empty_plans(requested, waiting, host)), waiting)
+
+
+def _find_unfitting(
+    units: Mapping[tuple[str, str], Sequence[Group]], placed: Counter[str], view: SchedulerView
+) -> dict[tuple[str, str], str]:
+    """Return {gang or job that the next plan leaves out: why}. A job without any placed task needs no further plan."""
+    sizes = {unit: sum(group.count for group in groups) for unit, groups in units.items()}
+    found = {unit: sum(placed[group.id] for group in groups) for unit, groups in units.items()}
+    if first := next((unit for unit in units if 0 < found[unit] < sizes[unit]), None):
+        room = {unit: sum(_count_room(group, groups, view) for group in groups) for unit, groups in units.items()}
+        room = {unit: count for unit, count in room.items() if found[unit] < sizes[unit]} | {first: found[first]}
+    else:
+        room = {unit: count for unit, count in found.items() if unit[0] == GANG}
+    return {unit: f"room for {count} of {sizes[unit]} tasks" for unit, count in room.items() if count < sizes[unit]}
+
+
+def _count_room(group: Group, unit: Sequence[Group], view: SchedulerView) -> int:
+    """Return the most tasks of the group that may fit. Its partners may come with the other groups of its unit."""
+    may_follow = len(unit) > 1 and any(each.kind == "partner" for each in view.refusals(group))
+    return group.count if may_follow else min(view.total_room(group), group.count)
 
 
 def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], attempts: Counter[str]) -> set[str]:
@@ -74,34 +93,6 @@ def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], atte
 def job_shortage(job: str, room: int, tasks: int) -> api.Shortage:
     """Return why a job waits that has room for a part of its tasks."""
     return api.Shortage(GANG, f"job {job}: room for {room} of {tasks} tasks", 0)
-
-
-def _plan_with_jobs(requested: Sequence[Group], view: SchedulerView, host: Host) -> GangPlan:
-    """Return the strategies' plans, without the jobs that they place in part.
-
-    Strategies get all jobs at first, also those without room, so that they can let later ones wait. If one is placed in
-    part, they plan again without it, and without all that are larger than the free room. Other jobs that were placed in
-    part stay, since they may fit now.
-    """
-    parts = host.plan_groups(requested, view)
-    jobs: dict[str, list[Group]] = {}
-    for group in requested:
-        if group.job:
-            jobs.setdefault(group.job, []).append(group)
-    waiting: dict[str, api.Shortage] = {}
-    while jobs:
-        placed = _count_placed(parts)
-        sizes = {job: sum(group.count for group in groups) for job, groups in jobs.items()}
-        found = {job: sum(placed[group.id] for group in groups) for job, groups in jobs.items()}
-        first = next((job for job in jobs if 0 < found[job] < sizes[job]), None)
-        if first is None:
-            break
-        room = {job: sum(min(view.total_room(group), group.count) for group in groups) for job, groups in jobs.items()}
-        room[first] = found[first]
-        for job in [job for job in jobs if room[job] < sizes[job]]:
-            waiting |= {group.id: job_shortage(job, room[job], sizes[job]) for group in jobs.pop(job)}
-        parts = host.plan_groups([group for group in requested if group.id not in waiting], view)
-    return GangPlan((*parts, *_empty_plans(requested, waiting, host)) if waiting else parts, waiting)
 
 
 def _count_placed(parts: Iterable[StrategyPlan]) -> Counter[str]:

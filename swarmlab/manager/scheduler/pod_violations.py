@@ -28,6 +28,8 @@ from swarmlab.plugin import Ints
 
 #: (filter, reason, domain of each node, number of the workload's pods that should leave each domain)
 _Surplus = tuple[str, str, Ints, Ints]
+#: {filter: `Violation.kind`}
+_KINDS = {NODE_SELECTOR: "constraint", POD_AFFINITY: "affinity", TOPOLOGY_SPREAD: "spread"}
 
 
 def find_pod_violations(
@@ -54,7 +56,7 @@ def find_pod_violations(
         placed = [(task, at) for task in tasks if (at := table.index(node_of(task))) is not None]
         for name, reason, codes, surplus in broken:
             for task in _take(placed, codes, surplus):
-                yield to_violation(service, task, base.view.node(node_of(task)), name, reason)
+                yield to_violation(service, task, base.view.node(node_of(task)), name, reason, _KINDS[name])
 
 
 def _find_neighbours(base: BaseColumns, service: api.ServiceId) -> list[tuple[api.ServiceId, PodRules]]:

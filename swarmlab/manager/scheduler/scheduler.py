@@ -533,18 +533,8 @@ class SchedulerColumns(NodeColumns):
         self.affinity_index.apply_commit(changes)
         return super().apply_commit(view, changes, formerly_pending)
 
-    def cluster_view(
-        self,
-        view: Snapshot,
-        now: api.Instant,
-        rng: random.Random,
-        host: Host,
-        only: Collection[api.ServiceId] | None = None,
-    ) -> SchedulerView:
-        """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`.
-
-        `only`: ids of the services that the view lists. Tasks of other services still count on their nodes.
-        """
-        result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index, only))
+    def cluster_view(self, view: Snapshot, now: api.Instant, rng: random.Random, host: Host) -> SchedulerView:
+        """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
+        result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
         self.affinity_index.refresh(view, host, result)
         return result

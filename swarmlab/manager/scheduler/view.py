@@ -32,6 +32,7 @@ from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
 from swarmlab.manager.scheduler.pods.pod_batches import split_batch
 from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests
+from swarmlab.manager.scheduler.tied_groups import find_followers, leave_room, sort_tied
 from swarmlab.manager.scheduler.usage import PlacementChain, stale_nodes
 from swarmlab.manager.scheduler.view_state import SharedViewState
 from swarmlab.plugin import (
@@ -287,7 +288,7 @@ class SchedulerView(ClusterView):
     def takes_move(self, group: Group, node: int, *, goes_ahead: bool) -> bool:
         """Return whether the node takes the new task of a move; see `Move.goes_ahead`."""
         if goes_ahead:
-            return not any(each.mask[node] and each.unit != filters.WANTED for each in self.refusals(group))
+            return not any(each.mask[node] and each.kind != "partner" for each in self.refusals(group))
         return bool(self.capacity(group)[node] > 0)
 
     def refused_by_plugins(self, group: Group) -> Flags:
@@ -315,7 +316,7 @@ class SchedulerView(ClusterView):
         if cached.capacity is None:
             root = self._root
             has_filters = root.has_filters or root.has_limits or cached.rules.has_last_refusals
-            if group.count == 1 and not (has_filters or self.binding_terms(group)):
+            if group.count == 1 and not (has_filters or root.followers or self.binding_terms(group)):
                 # Only built-in filters refuse nodes, and few callers need to know which one does.
                 cached.capacity = filters.fits_one(group, self.table)
             else:
@@ -325,7 +326,15 @@ class SchedulerView(ClusterView):
     def _compute_capacity(self, group: Group) -> Ints:
         table = self.table
         room = self._limit_by_rules(filters.capacity(group, table, self.refusals(group)), group)
-        terms = self.binding_terms(group)
+        whole = self._limit_by_domains(room, group)
+        if followers := self._root.followers.get(group.id):
+            shared = self._limit_by_domains(leave_room(room, group, followers, self, table), group)
+            return shared if shared.sum() >= min(group.count, whole.sum()) else whole
+        return whole
+
+    def _limit_by_domains(self, room: Ints, group: Group) -> Ints:
+        """Return `room`, reduced so that the terms and the limits of plugins hold, however it is filled."""
+        table, terms = self.table, self.binding_terms(group)
         if terms:
             service = self.snapshot.service(group.service) if group.service else None
             preassigned = service is not None and api.mode_of(service.spec).is_global
@@ -335,6 +344,14 @@ class SchedulerView(ClusterView):
                 packs = self._root.host.registry.select(group).strategy.aim == "pack"
                 room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table, packs=packs)
         return room
+
+    def order_tied(self, groups: Sequence[Group]) -> Sequence[Group]:
+        """Return a batch in the order of `tied_groups`, and let `capacity` leave room for its followers."""
+        is_tied = len(groups) > 1 and self._root.affinity_index.has_attraction
+        followers = self._root.followers = find_followers(groups, self) if is_tied else {}
+        for partner in followers:
+            self._group_caches.pop(partner, None)
+        return sort_tied(groups, followers) if followers else groups
 
     def total_room(self, group: Group) -> int:
         """Return the room of all nodes for the group. Pods that are placed one by one may have more than `capacity`."""
@@ -448,6 +465,11 @@ class SchedulerView(ClusterView):
         found = self._root.read_usage(percentile, window)
         return super().task_usage(percentile, window) if found is None else found.tasks
 
+    def uses_more(self, task: api.TaskId, other: api.TaskId) -> bool:
+        """Return whether any usage that was read from the view is a tenth higher for the task than for the other."""
+        pairs = ((each.tasks[task], each.tasks[other]) for each in self._root.measured.values())
+        return any(a.nano_cpus > 1.1 * b.nano_cpus or a.memory_bytes > 1.1 * b.memory_bytes for a, b in pairs)
+
     @property
     def usage_source(self) -> UsageSource:
         host = self._root.host
@@ -462,10 +484,6 @@ class SchedulerView(ClusterView):
     @property
     def cost_plugins(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys(hook.plugin for hook in self._root.host.hooks.costs))
-
-    def node_contents(self) -> NodeContents:
-        # Also with the services outside the scope of a plan.
-        return NodeContents.of(self.nodes, {each.spec.annotations.name: each.id for each in self.snapshot.services()})
 
     def node_costs(self, contents: NodeContents) -> Floats:
         return self._root.host.cost(contents, self)
@@ -631,7 +649,6 @@ class SchedulerView(ClusterView):
 
     @property
     def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
-        """As `AffinityIndex.find_dependents` returns them."""
         return self._root.dependents
 
     def hard_choices(self, service: api.ServiceId, text: str = "") -> list[ResolvedTerm]:
@@ -697,4 +714,4 @@ def _limit_refusals(limit: Limit) -> Refusals:
     mask = (limit.room <= 0)[limit.places]
     need = None if limit.need is None else np.full(len(mask), limit.need, np.int64)
     have = None if limit.have is None else limit.have[limit.places]
-    return Refusals(read_only(mask), limit.reason, need, have, limit.unit, limit.plugin)
+    return Refusals(read_only(mask), limit.reason, need, have, limit.unit, limit.plugin, "count")

@@ -1,7 +1,7 @@
 """The root of a view: its inputs, and the caches that hold for all of its branches."""
 
 import random
-from collections.abc import Callable, Collection, Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from functools import cached_property
 from typing import Generic
 
@@ -11,6 +11,7 @@ from swarmlab.manager.scheduler.branches import BranchCache, View
 from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
 from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.run_times import load_run_times
+from swarmlab.manager.scheduler.tied_groups import FollowingGroup
 from swarmlab.manager.scheduler.usage import BranchUsage, add_up_usage, measure_usage
 from swarmlab.plugin import (
     Flags,
@@ -34,9 +35,7 @@ class SharedViewState(Generic[View]):
         rng: random.Random,
         host: Host,
         affinity_index: AffinityIndex,
-        only: Collection[api.ServiceId] | None = None,
     ) -> None:
-        self._only = only
         self.base = base
         self.rng = rng
         self.host = host
@@ -45,6 +44,8 @@ class SharedViewState(Generic[View]):
         self.groups: dict[str, Group] = {}
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
         self.singles: dict[str, Group] = {}
+        #: {group id: the groups of the batch that must be with it}
+        self.followers: dict[str, list[FollowingGroup]] = {}
         self.task_views: dict[api.TaskId, TaskView] = {}
         self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
         self.batched: tuple[Group, ...] = ()
@@ -54,7 +55,7 @@ class SharedViewState(Generic[View]):
         #: The nodes before any branch.
         self.table = BranchNodeTable.of(base)
         #: {(percentile, window): usage computed from the samples}
-        self._measured: dict[tuple[float, api.Duration], BranchUsage] = {}
+        self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
         #: Stored here, since every branch reads them.
         self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
         self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
@@ -66,11 +67,7 @@ class SharedViewState(Generic[View]):
 
     @cached_property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
-        return {
-            service.id: to_service_view(service)
-            for service in self.base.view.services()
-            if self._only is None or service.id in self._only
-        }
+        return {service.id: to_service_view(service) for service in self.base.view.services()}
 
     @cached_property
     def run_times(self) -> RunTimeHistory:
@@ -99,7 +96,7 @@ class SharedViewState(Generic[View]):
         """Return the usage by the samples of plugins, or else of the cluster; None without samples."""
         host, snapshot, now = self.host, self.base.view, self.base.now
         host.usage_reads += 1
-        if self.has_usage and (percentile, window) not in self._measured:
+        if self.has_usage and (percentile, window) not in self.measured:
             if not percentile <= 1:
                 raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
             arguments = self.table, snapshot, now, percentile, window
@@ -109,5 +106,5 @@ class SharedViewState(Generic[View]):
                 measured = measure_usage(samples, *arguments)
             else:
                 return None
-            self._measured[percentile, window] = BranchUsage(measured, self.table, snapshot)
-        return self._measured.get((percentile, window))
+            self.measured[percentile, window] = BranchUsage(measured, self.table, snapshot)
+        return self.measured.get((percentile, window))

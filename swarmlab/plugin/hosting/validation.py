@@ -177,7 +177,7 @@ def validate_refusals(given: object, n: int, plugin: str) -> list[Refusals]:
             if amount is not None and _check_column(amount, n, name).dtype.kind not in "iu":
                 raise InvalidResult(f"its column {name!r} has the type {amount.dtype}, wanted integers")
         if np.count_nonzero(mask):
-            kept.append(replace(refusals, plugin=plugin))
+            kept.append(replace(refusals, plugin=plugin, kind=""))
     return kept
 
 

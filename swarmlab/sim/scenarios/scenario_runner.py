@@ -201,7 +201,7 @@ def play_scenario(
         requests=run.clients.granted if run.clients is not None else 0,
         log_sha256=hashlib.sha256(text).hexdigest(),
         batches=proofs.describe(),
-        held_back=obstacles.finish(run.cluster.view, run.cluster.elapsed),
+        held_back=obstacles.finish(run.cluster.view, run.cluster.elapsed, run.cluster.manager.explain_standstill()),
     )
 
 

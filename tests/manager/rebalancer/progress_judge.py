@@ -118,7 +118,10 @@ class ProgressJudge:
             return "ends an overload"
         if target_use > BALANCE_LIMIT:
             return ""
-        if any(new < old for old, new in skews) and (self.evens_first or not is_less_preferred):
+        # A service that prefers zones is even if the zones are, and the nodes within each of them.
+        is_within = self.nodes[source]["zone"] == self.nodes[target]["zone"]
+        evens = any(new < old if is_within or not old[0] else new[0] < old[0] for old, new in skews)
+        if evens and (self.evens_first or not is_less_preferred):
             return "evens a service"
         is_clear = self._count_movable(after, source) >= CLEARLY * len(tasks) and not any(
             self._is_fuller(after, target, source, kind, CLEARLY) for kind in ("load", "uses")

@@ -170,5 +170,5 @@ def test_the_rebalancer_of_a_forecast_has_the_same_losses(harness: RebalancerHar
         _lose(harness)
     forecast = Rebalancer(Host.load("spread"), continues=harness.rebalancer.automatic.memory)
     forecast.step(BecameLeader(harness.view), harness.now)
-    losses = forecast.term.vetting_context(Trigger("manual"), harness.now).losses
+    losses = forecast.term.vetting_context(Trigger("manual"), harness.now).history.lost
     assert [lost for _, lost in losses] == [N2] * 3

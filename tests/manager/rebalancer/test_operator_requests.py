@@ -246,7 +246,8 @@ def test_a_scope_leaves_out_other_services_and_nodes(harness: RebalancerHarness)
     seen: list[list[str]] = []
 
     def look(view: object) -> Moves:
-        seen.append(sorted(view.services))
+        assert sorted(view.services) == ["api", "web"]
+        seen.append(sorted({each.service for each in view.movable_tasks()}))
         return Moves(moves=(move("api1"), Move(TaskId("api2"), NodeId("n3"), "because")))
 
     harness.strategy.answers = [look, look]

@@ -189,16 +189,20 @@ class RandomFeatures:
         for _ in range(self.rng.randint(1, 3)):
             at_return = self.play_outage()
         self.wait_until_converged()
+        updating = set()
         for name in self.apps:
             # The rebalancer leaves a service alone while it lacks tasks or is being updated.
             status = find_service(self.cluster.view, name).update_status
-            is_updating = status and status.state == api.UpdateState.UPDATING
-            if is_updating or sum(self.cluster.counts(name)) < self.services[name]["replicas"]:
+            if status and status.state == api.UpdateState.UPDATING:
+                updating.add(name)
+            if name in updating or sum(self.cluster.counts(name)) < self.services[name]["replicas"]:
                 self.services[name]["is_fixed"] = True
         judge = ProgressJudge(self.nodes, self.services, self.goal and self.compute_cost, self.strategy == "rebalance")
         # An outage can part tied tasks, and `zone` allows more tasks in each zone while one is down.
         excused = {key: n for key, n in judge.find_violations(at_return).items() if key[0] in ("tie", "zone plugin")}
-        self.reject("broken rules", judge.find_violations(self.read_placement()) - Counter(excused))
+        broken = judge.find_violations(self.read_placement()) - Counter(excused)
+        # A task that an update replaces runs on, but no longer counts for a term.
+        self.reject("broken rules", [key for key in broken if key[1] not in updating])
         self.reject("missed moves", judge.find_missed_moves(self.read_placement())[:5])
 
     def compute_cost(self, node, tasks):

@@ -123,7 +123,10 @@ def test_a_filter_that_opens_nodes_prevents_a_proof():
 
 
 def test_affinity_to_a_later_group_prevents_a_proof():
-    services = [a_service("a", 1, labels={"swarmlab.affinity.x": "service==b"}), a_service("b", 1)]
+    services = [
+        a_service("a", 1, labels={"swarmlab.affinity.x": "service==b", "swarmlab.priority": "1"}),
+        a_service("b", 1),
+    ]
     tasks = [task for each in services for task in tasks_of(each, 1)]
     harness = SchedulerHarness(a_node("n0"), services, tasks, host=Host.load("optimal", ["affinity"], strict=True))
     assert first_proof(harness)["why"] == "the search leaves out affinity to tasks that are placed later"

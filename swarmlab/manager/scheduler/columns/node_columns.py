@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
+from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.constraint import attribute_text, attribute_texts
 from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.node_losses import LossTimes, NodeLosses
@@ -184,6 +185,17 @@ class FailureHistory(NamedTuple):
     failed: tuple[tuple[api.Instant, Kind, api.NodeId], ...] = ()
     lost: LossTimes = ()
 
+    def find_faulty(self, view: Snapshot, now: api.Instant) -> dict[api.ServiceId, dict[api.NodeId, api.Instant]]:
+        """Return {service: {node with `FAILURES` recent failures of its present spec: when it has fewer}}."""
+        found: dict[api.ServiceId, dict[api.NodeId, api.Instant]] = {}
+        counts = Counter[tuple[Kind, api.NodeId]]()
+        for at, kind, node in reversed(self.failed):
+            counts[kind, node] += 1
+            service = view.service(kind[0]) if counts[kind, node] == FAILURES and at >= now - FAILURE_MEMORY else None
+            if service is not None and kind[1] == (service.spec_version.index if service.spec_version else 0):
+                found.setdefault(service.id, {})[node] = api.Instant(at + FAILURE_MEMORY + 1)
+        return found
+
 
 class NodeColumns:
     """Resources and load of all nodes, one row for each. A node keeps its row as long as it exists.
@@ -222,6 +234,8 @@ class NodeColumns:
         #: Tasks that are shutting down and still on their nodes, by service.
         self.stopping: CopyOnWriteCounters[api.ServiceId] = CopyOnWriteCounters()
         self.pod_services = PodServiceIndex()
+        #: Services whose tasks belong to their nodes.
+        self.node_bound: frozenset[api.ServiceId] = frozenset()
         #: The traits of the present nodes, once a view has read them. A new list follows a change of the nodes.
         self.traits: list[TraitColumns] = []
         #: Tasks that use each (protocol, port); recent failures by service and spec version.
@@ -244,6 +258,7 @@ class NodeColumns:
         self._count_tasks([task for task in view.tasks() if task.node_id and occupies_node(task)], 1)
         for service in view.services():
             self.pod_services.set_service(service)
+        self.node_bound = frozenset(service.id for service in view.services() if is_node_bound(service))
         for tasks in view.shared_slots():
             if _has_slot(tasks[0], view):
                 slots = Counter(_slot_key(task) for task in tasks if _is_live(task))
@@ -289,6 +304,8 @@ class NodeColumns:
                     self.pod_services.remove_service(new.id)
                 else:
                     self.pod_services.set_service(new)
+                if (change.kind is not _REMOVED and is_node_bound(new)) != (new.id in self.node_bound):
+                    self.node_bound ^= {new.id}
         self._count_tasks(removed, -1)
         if nodes:
             self._node_cache, self.traits = {}, []
@@ -354,7 +371,7 @@ class NodeColumns:
 
     def failure_history(self) -> FailureHistory:
         """Return the recent failures and losses."""
-        nodes = {row: node for node, row in self.rows.items()}
+        nodes = {row: node for node, row in self.rows.items()} if self._failed else {}
         return FailureHistory(
             tuple((at, kind, nodes[row]) for at, kind, row in self._failed),
             self.losses.times,

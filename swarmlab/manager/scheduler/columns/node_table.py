@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
 from swarmlab.manager.constraint import attribute_texts, canonical_key
+from swarmlab.manager.node_availability import is_asleep
 from swarmlab.manager.scheduler.columns.demand import held_units, to_group
 from swarmlab.manager.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.manager.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
@@ -85,6 +86,7 @@ class BaseColumns:
             self._uncount([task for task, _ in replaced], columns.rows)
         self.stopping = columns.stopping.snapshot()
         self.pod_services, self._traits = columns.pod_services, columns.traits
+        self.node_bound = columns.node_bound
         self.ports = columns.ports.snapshot()
         self.failures = columns.failures.snapshot()
         self.zeros: Counts = read_only(np.zeros(self.n, np.int32))
@@ -302,6 +304,17 @@ class BranchNodeTable(NodeTable):
     @property
     def on_hold(self) -> Flags:
         return self.base.on_hold
+
+    @property
+    def guests(self) -> Counts:
+        bound = self.base.node_bound
+        return read_only(self.tasks - sum(map(self.tasks_of, bound), self.base.zeros)) if bound else self.tasks
+
+    @property
+    def asleep(self) -> Flags:
+        return self.base.cached(
+            "asleep", lambda: read_only(np.fromiter(map(is_asleep, self.base.view.nodes()), np.bool_))
+        )
 
     def tasks_of(self, service: api.ServiceId) -> Counts:
         if not service:

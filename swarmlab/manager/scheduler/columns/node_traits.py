@@ -165,7 +165,7 @@ class TraitColumns:
             cordoned = self._cordoned & ~self._with_taints((CORDONED,))
             tainted.append((cordoned, "the cordon is not tolerated"))
         refusals = tuple(
-            Refusals(read_only(mask), reason, plugin=name)
+            Refusals(read_only(mask), reason, plugin=name, kind="node")
             for name, some in ((NODE_SELECTOR, unmet), (TAINTS, tainted))
             for mask, reason in some
             if mask.any()

@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import (
@@ -200,32 +201,29 @@ class PodFilter:
         found = list(self._pod_refusals(PodCounter(table)))
         if table.replaced:
             after = list(self._pod_refusals(PodCounter(table, with_replaced=False)))
-            found += [
-                Refusals(later.mask & ~now.mask, later.reason, later.need, later.have, later.unit, later.plugin)
-                for now, later in zip(found, after, strict=True)
-            ]
+            found += [replace(later, mask=later.mask & ~now.mask) for now, later in zip(found, after, strict=True)]
             found += self._unevenly_moved(table)
         return [*self.nodes.refusals, *(refusal for refusal in found if np.count_nonzero(refusal.mask))]
 
     def _pod_refusals(self, counter: PodCounter) -> Iterator[Refusals]:
         for port, services in self._ports:
             reason = f"host port {_format_port(port)} already in use"
-            yield Refusals(read_only(counter.present(services) > 0), reason, plugin=HOST_PORTS)
+            yield Refusals(read_only(counter.present(services) > 0), reason, plugin=HOST_PORTS, kind="room")
         if self.near:
             around = self._near_pods(counter)
             for number, term in enumerate(self.near):
                 mask = around[number] <= 0 if around else ~term.topology.labelled
-                yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY)
+                yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY, kind="partner")
         for term in (*self.apart, *self._avoided):
             mask = term.topology.around(counter.present(term.services)) > 0
-            yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY)
+            yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY, kind="apart")
         for spread, (unlabelled, reason) in zip(self.spread, self._spread_texts, strict=True):
             yield unlabelled
             there = spread.topology.sum(spread.pods(counter))
             allowed, have = spread.allowed(there), there[spread.topology.codes]
             mask = (have > allowed - spread.term.pods.selects(self.rules)) & spread.topology.labelled
             need = np.full(len(have), allowed)
-            yield Refusals(read_only(mask), reason, need, have, PODS_ALLOWED, TOPOLOGY_SPREAD)
+            yield Refusals(read_only(mask), reason, need, have, PODS_ALLOWED, TOPOLOGY_SPREAD, "count")
 
     @cached_property
     def _spread_texts(self) -> list[tuple[Refusals, str]]:
@@ -236,6 +234,7 @@ class PodFilter:
                     read_only(~spread.topology.labelled),
                     f"the label {spread.term.key} to spread over is missing",
                     plugin=TOPOLOGY_SPREAD,
+                    kind="node",
                 ),
                 format_spread(spread.term, self.rules),
             )
@@ -259,7 +258,7 @@ class PodFilter:
             if int(after.max()) - spread.allowed(after) > max(excess, 0):
                 # The pod has left one of the emptiest domains, so its successor must go there.
                 mask = (after > after[spread.domains].min())[spread.topology.codes]
-                yield Refusals(read_only(mask), reason, plugin=TOPOLOGY_SPREAD)
+                yield Refusals(read_only(mask), reason, plugin=TOPOLOGY_SPREAD, kind="count")
 
     def is_stepwise(self, table: BranchNodeTable) -> bool:
         """Return whether a pod of the workload changes the refusals of other nodes than its own."""
@@ -317,7 +316,9 @@ def pod_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     try:
         return pod_filter(group.labels[POD_LABEL], table.base).refusals(table)
     except api.InvalidSpec as error:
-        return [Refusals(read_only(np.ones(len(table), np.bool_)), f"invalid {error}", plugin=NODE_SELECTOR)]
+        return [
+            Refusals(read_only(np.ones(len(table), np.bool_)), f"invalid {error}", plugin=NODE_SELECTOR, kind="node")
+        ]
 
 
 def format_pods(pods: PodSelector, own: PodRules) -> str:

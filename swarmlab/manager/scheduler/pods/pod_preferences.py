@@ -73,16 +73,16 @@ def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores
     """Yield a score part for each preference, as for a weighted affinity term; none for soft spread."""
     traits, counter = table.base.traits, PodCounter(table)
     for weight, met, name in preferred_nodes(pod, traits):
-        yield Scores(read_only(met.astype(np.float64)), float(weight), f"{POD_SCORES}nodes with {name}")
+        yield Scores(read_only(met.astype(np.float64)), float(weight), f"{POD_SCORES}nodes with {name}", "pod")
     taints = soft_taints(pod.rules.nodes, traits)
     if most := int(taints.max(initial=0)):
-        yield Scores(read_only(1.0 - taints / most), float(most), f"{POD_SCORES}nodes without taints")
+        yield Scores(read_only(1.0 - taints / most), float(most), f"{POD_SCORES}nodes without taints", "pod")
     for each in attractions(pod, table):
         values = each.weight * each.topology.around(counter.present(each.services))
         weights = [each.weight * weight for weight in each.services.weights.values()]
         low, high = int(values.min(initial=0)), int(values.max(initial=0))
         share = (values - low) / (high - low) if high > low else np.full(len(values), float(max(weights) < 0))
-        yield Scores(read_only(share), float(max(map(abs, weights))), f"{POD_SCORES}{each.name}")
+        yield Scores(read_only(share), float(max(map(abs, weights))), f"{POD_SCORES}{each.name}", "pod")
 
 
 def preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Flags, str]]:

@@ -1,0 +1,168 @@
+"""Measured usage as the source of the nodes' loads.
+
+Usage changes all the time, so equal shares are not worth their moves. A node costs nothing between *cold* and *hot*:
+
+* It is cold if its tasks, their CPU and their memory are all more than the slack below the cluster's mean.
+* It is hot if its share of a resource is more than the slack above the mean, or above `WARM`.
+* From `NEARLY_FULL` on, the cost rises so steeply that it outweighs all other terms.
+"""
+
+from collections.abc import Sequence
+from functools import cached_property
+
+import numpy as np
+
+from swarmlab.plugin import (
+    PERCENTILE,
+    WINDOW,
+    ClusterView,
+    Duration,
+    Flags,
+    Floats,
+    Group,
+    Ints,
+    RunningProblem,
+    ServiceId,
+    TaskView,
+)
+
+from .node_load import NodeLoadModel
+
+#: Usage is the median of so many samples, or of `WINDOW` if that has more. A spike of half that time has no effect.
+SAMPLES, MEDIAN = 12, 0.5
+#: A task with fewer samples makes no node hot: many programs are busy while they start.
+FEWEST_SAMPLES = 3
+#: Shares of a node.
+WARM, NEARLY_FULL = 0.7, 0.9
+#: Weights of the squared shares: beyond the slack, above `WARM`, and above `NEARLY_FULL`.
+HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
+#: What arrives on a node counts a quarter more, up to 3 % of the node, so that noise moves nothing back.
+CAUTION, MOST_CAUTION = 0.25, 0.03
+#: Below this mean share, the cluster is too quiet for a resource to tell how much work a node has.
+QUIET = 0.1
+RESOURCES = ("CPU", "memory")
+
+
+class MeasuredRoom:
+    """What the nodes have left of measured CPU and memory. Arrays have a row for each of the two.
+
+    Args:
+        view: The cluster after the moves of misplaced tasks.
+        has_cpu: Whether all usage counts. Otherwise it is only the memory that `MemoryLoad` has from a plugin.
+    """
+
+    def __init__(self, view: ClusterView, *, has_cpu: bool) -> None:
+        self.view, nodes = view, view.nodes
+        samples = (MEDIAN, Duration(max(WINDOW, SAMPLES * view.usage_interval))) if has_cpu else (PERCENTILE, WINDOW)
+        usage, self._tasks = view.usage(None, *samples), view.task_usage(*samples)
+        self.used: Floats = np.array([usage.nano_cpus, usage.memory_bytes], np.float64)
+        #: A node that reports no size is never full.
+        self.total: Floats = np.array([nodes.cpu_total * has_cpu, nodes.memory_total], np.float64)
+        self.total[self.total <= 0] = 1e30
+        #: Beyond it, the cost decides about levelling, if it has the usage. Estimates alone hold nothing back.
+        self._room = (WARM if has_cpu else 1.0) * self.total - self.used
+        self.has_samples = view.usage_source == "plugin" and bool(usage.known.any())
+        self.has_samples = self.has_samples or any(each.samples for each in self._tasks.values())
+        self._claims: dict[ServiceId, Floats] = {}
+
+    def size_of(self, task: TaskView) -> tuple[int, int]:
+        """Return the usage of the task, or an estimate of it."""
+        return self._tasks[task.id].nano_cpus, self._tasks[task.id].memory_bytes
+
+    def is_measured(self, task: TaskView) -> bool:
+        """Return whether the task has enough samples. A plugin measures nodes, and may have none of tasks."""
+        return self.has_samples and (
+            self.view.usage_source == "plugin" or self._tasks[task.id].samples >= FEWEST_SAMPLES
+        )
+
+    def claim(self, service: ServiceId, change: Ints) -> None:
+        """Take the room for all planned moves of a service, in place of its earlier ones."""
+        self._room += self._claims.get(service, 0.0)
+        self._claims[service] = np.outer(self._find_largest(service), np.maximum(change, 0))
+        self._room -= self._claims[service]
+
+    def restrict(self, problem: RunningProblem, start: Ints) -> None:
+        """Add the room to a problem whose tasks were at `start`. Each counts as the busiest one of its service."""
+        if self.has_samples:
+            need = np.array([self._find_largest(group.service) for group in problem.groups]).T
+            own = sum(self._claims.get(group.service, 0.0) for group in problem.groups)
+            problem.add_resources(need, np.maximum(self._room + own, 0) + need @ start.T)
+
+    def _find_largest(self, service: ServiceId) -> Floats:
+        largest: Floats = np.array([(0, 0), *map(self.size_of, self.view.tasks_of(service))], np.float64).max(axis=0)
+        return largest
+
+
+class MeasuredLoad(NodeLoadModel):
+    """Loads by measured usage. `amounts` has rows for CPU, memory, and the tasks that keep the node in use.
+
+    Args:
+        room: The source of the samples.
+        usable: Nodes that count.
+        slack: Allowed distance from the mean.
+        sizes: Each node should have tasks in proportion to these.
+    """
+
+    def __init__(self, room: MeasuredRoom, usable: Flags, slack: float, sizes: Floats) -> None:
+        self.room, view = room, room.view
+        bound = {service.id for service in view.services.values() if service.is_node_bound}
+        used, own, measured = room.used.copy(), np.zeros_like(room.used), np.zeros(len(usable), np.bool_)
+        for task in view.all_tasks():
+            if (at := view.nodes.index(task.node_id)) is None:
+                continue
+            if not (task.active and room.is_measured(task)):
+                used[:, at] -= room.size_of(task)
+            elif task.service not in bound:
+                own[:, at] += room.size_of(task)
+                measured[at] = True
+        #: Nodes whose tasks have no samples, although others have. They may be busy, so they take no load.
+        self.is_unknown: Flags = (view.nodes.guests > 0) & ~measured & room.has_samples
+        self._start, self._total, self._slack = used.clip(0), room.total, slack
+        whole = np.maximum((self._total * usable).sum(axis=1, keepdims=True), 1.0)
+        self._means = (self._start * usable).sum(axis=1, keepdims=True) / whole
+        amounts, tasks = np.vstack((self._start, view.nodes.guests)), max(1, int(view.nodes.guests[usable].sum()))
+        #: What no guest causes, and the node's part of what all guests do.
+        self._idle = np.vstack((self._start - own, np.zeros(len(usable))))
+        fair = np.maximum((own * usable).sum(axis=1, keepdims=True) / whole, QUIET) * self._total
+        self._fair = np.vstack((fair, tasks * sizes / max(1.0, sizes[usable].sum())))
+        super().__init__(usable, amounts)
+
+    def shares(self, amounts: Floats) -> Floats:
+        """Return the share of its CPU and of its memory that each node uses with these amounts."""
+        return amounts[:2] / self._total
+
+    def heights(self, amounts: Floats) -> Floats:
+        fill: Floats = ((amounts - self._idle) / self._fair).max(axis=0)
+        return (fill - 1) * self.usable
+
+    def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
+        total, start, idle, fair = (
+            each.take(nodes, axis=1) for each in (self._total, self._start, self._idle, self._fair)
+        )
+        fill = ((amounts - idle) / fair).max(axis=0)
+        shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
+        bends = (HOT_WEIGHT, self._means + self._slack), (WARM_WEIGHT, WARM), (FULL_WEIGHT, NEARLY_FULL)
+        hot = sum(weight * (np.maximum(shares - bend, 0) ** 2).sum(axis=0) for weight, bend in bends)
+        found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
+        return found * self.usable[nodes]
+
+    def need(self, group: Group, task: TaskView | None = None) -> Floats:
+        """Return what the task adds to `amounts`; without one, the mean of the group's tasks."""
+        tasks = (task,) if task else self.room.view.tasks_of(group.service)
+        sizes = [(0, 0), *(self.room.size_of(each) for each in tasks if self.room.is_measured(each))]
+        return np.array([*np.sum(sizes, axis=0) / max(1, len(tasks)), 1.0])
+
+    def describe(self, source: int, target: int) -> str:
+        """Return the resource in which the source is hot, beside the target; empty if it is not hot."""
+        shares, names = (self._start[:, [source, target]] / self._total[:, [source, target]]), self._names
+        excess = shares[:, 0] - np.minimum(self._means[:, 0] + self._slack, WARM)
+        (high, low), resource = (100 * shares[excess.argmax()]).round(), RESOURCES[excess.argmax()]
+        return (
+            f"{names[source]} uses {high:g} % of its {resource}, {names[target]} {low:g} %"
+            if excess.max() > 0 and high > low
+            else ""
+        )
+
+    @cached_property
+    def _names(self) -> Sequence[str]:
+        return self.room.view.nodes.hostnames

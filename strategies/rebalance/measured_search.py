@@ -1,0 +1,152 @@
+"""The search for balance with measured usage. Replicas differ there, so each service is split into groups by usage."""
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab.plugin import (
+    OVERLOADED,
+    ClusterView,
+    Counts,
+    DomainRule,
+    Flags,
+    Floats,
+    LocalSearchState,
+    Move,
+    SearchProblem,
+    TaskView,
+)
+
+from .balance_search import BalanceSearch, StepMoves, read_node_scores
+from .leveling import ServicePlan
+from .measured_load import MeasuredLoad
+
+#: Tasks of a group differ by at most this factor, apart from a thousandth of the smallest node.
+RATIO, TINY = 1.05, 0.001
+#: The factor grows until the problem has at most so many pairs of a group and a node.
+MOST_PAIRS = 2_000_000
+
+
+class _UsageGroup(NamedTuple):
+    """Tasks of one plan with about the same usage, by node. Those that must stay are a group without a list."""
+
+    plan: int
+    tasks: dict[int, list[TaskView]]
+
+
+class MeasuredSearch(BalanceSearch):
+    """The last search of a plan. It names the tasks that move, also for the moves that the plans have so far."""
+
+    def __init__(
+        self, plans: Sequence[ServicePlan], branch: ClusterView, load: MeasuredLoad, *, is_exact: bool
+    ) -> None:
+        super().__init__(plans, branch, None, is_exact=is_exact)
+        self._load, self._is_giving, self._ends_overload = load, branch.nodes.ready, False
+        ratio = RATIO
+        while len(groups := [*self._divide(ratio)]) * len(branch.nodes) > MOST_PAIRS and ratio < 1 / TINY:
+            ratio **= 4
+        self._groups = groups
+
+    def _divide(self, ratio: float) -> Iterator[_UsageGroup]:
+        room, ids = self._load.room, self._branch.nodes.ids
+        units = (TINY * room.total.min(axis=1)).tolist()
+        for at, plan in enumerate(self._plans):
+            found, staying = dict[tuple[int, ...], _UsageGroup](), int(plan.start.sum())
+            for node in plan.start.nonzero()[0].tolist():
+                for task in plan.tasks.movable(ids[node]):
+                    sizes = (
+                        int(math.log(1 + size / unit, ratio))
+                        for size, unit in zip(room.size_of(task), units, strict=True)
+                    )
+                    group = found.setdefault((room.is_measured(task), *sizes), _UsageGroup(at, {}))
+                    group.tasks.setdefault(node, []).append(task)
+                    staying -= 1
+            yield from found.values()
+            if staying or not found:
+                yield _UsageGroup(at, {})
+
+    def relieve(self, price: float, levelling: float) -> None:
+        """Lower the cost, and change the plans. `levelling` is the weight of a service's squared tasks on a node.
+
+        A service gets less level only to end an overload that is left after all other moves.
+        """
+        load, plans, owners = self._load, self._plans, np.array([group.plan for group in self._groups])
+        self._keep_preferences()
+        self._add_skew([levelling] * len(plans))
+        for at in np.flatnonzero(self._numbers.sum(axis=0) > 1).tolist():
+            self._problem.rules += (
+                DomainRule("square", None, [], [at], 0, 0, tier, levelling) for tier in (None, SearchProblem.OBJECTIVE)
+            )
+        home, counts, sizes, needs = self._read_groups()
+        problem = self._problem = self._problem.split(owners, counts)
+        problem.home, problem.keeps_level, problem.squares = home, False, {}
+        problem.frozen |= [not group.tasks for group in self._groups]
+        problem.limit[load.is_unknown] = counts[load.is_unknown]
+        if load.room.has_samples:
+            problem.add_resources(sizes, np.maximum(load.room.total - load.room.used, 0) + sizes @ home.T)
+        heights = self._add_load(load, needs, home, price)
+        self._others = load.amounts - needs @ home.T
+        counts = self._descend(counts, heights)
+        if (overloaded := self._find_overloaded(needs @ counts.T)).any():
+            self._is_giving, self._ends_overload = overloaded, True
+            problem.rules = [rule for rule in problem.rules if rule.form != "square" or rule.tier is not None]
+            counts = self._descend(counts, heights)
+        self._adopt(np.add.reduceat(counts, np.flatnonzero(np.diff(owners, prepend=-1)), axis=1))
+        for at in () if self.is_refused else np.flatnonzero((counts != home).any(axis=0)).tolist():
+            plan, tasks = plans[owners[at]], self._groups[at].tasks
+            steps = plan.match_steps(home[:, at].astype(np.int64), counts[:, at].astype(np.int64))
+            plan.chosen += ((tasks[source].pop(0), source, target) for source, target in steps)
+
+    def _read_groups(self) -> tuple[Counts, Counts, Floats, Floats]:
+        """Return the groups' tasks at the start and after the plans, their largest usage, and their loads."""
+        room, shape = self._load.room, (len(self._numbers), len(self._groups))
+        home, counts, sizes, needs = (
+            np.zeros(shape, np.int32),
+            np.zeros(shape, np.int32),
+            np.zeros((2, shape[1])),
+            np.ones((3, shape[1])),
+        )
+        targets = {task.id: target for plan in self._plans if plan.has_moves for task, _, target in plan.moves()}
+        staying = [plan.start.copy() for plan in self._plans]
+        for at, (plan, by_node) in enumerate(self._groups):
+            tasks = [(node, task) for node, own in by_node.items() for task in own]
+            for node, task in tasks:
+                home[node, at] += 1
+                staying[plan][node] -= 1
+                counts[targets.get(task.id, node), at] += 1
+            if not tasks:
+                home[:, at] = counts[:, at] = staying[plan]
+            sizes[:, at] = np.max([(0, 0), *(room.size_of(task) for _, task in tasks)], axis=0)
+            needs[:2, at] = sizes[:, at] * any(room.is_measured(task) for _, task in tasks)
+        return home, counts, sizes, needs
+
+    def _find_overloaded(self, own: Floats) -> Flags:
+        found: Flags = (self._load.shares(self._others + own) > OVERLOADED).any(axis=0) & self._load.usable
+        return found
+
+    def _find_staying(self) -> Flags:
+        return ~self._is_giving
+
+    def _accepts(self, state: LocalSearchState, levels: bool, moves: StepMoves) -> bool:  # noqa: ARG002
+        sources = [old for _, old, _ in moves]
+        if self._ends_overload and not self._find_overloaded(state.load)[sources].any():
+            state.floor[sources, :-1] = state.counts[sources, :-1]
+            return False
+        return self._check_exactly([(self._groups[at].plan, old, new) for at, old, new in moves])
+
+
+def find_waking_move(load: MeasuredLoad, plans: Sequence[ServicePlan]) -> Move | None:
+    """Return a move from an overloaded node to a sleeping one. The plan after its boot decides what goes there."""
+    view, shares = load.room.view, load.shares(load.amounts)
+    for source in np.flatnonzero((shares > OVERLOADED).any(axis=0) & load.usable).tolist():
+        for plan in plans:
+            scores = read_node_scores(view, plan.group) if plan.start[source] else None
+            for task in plan.tasks.movable(view.nodes.ids[source]) if plan.start[source] else ():
+                sizes = load.shares(load.need(plan.group, task)[:, None])
+                targets = view.move_targets(task) & view.nodes.asleep & (sizes <= OVERLOADED).all(axis=0)
+                targets &= True if scores is None else scores >= scores[source]
+                if targets.any() and sizes[shares[:, source].argmax(), source] > TINY:
+                    return Move(task.id, view.nodes.ids[target := int(targets.argmax())], load.describe(source, target))
+    return None

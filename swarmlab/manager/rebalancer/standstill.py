@@ -1,0 +1,165 @@
+"""Says why a node stays empty or overloaded, and why a task waits that one move would free, under any proposer."""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets, find_broken_rule, find_room
+from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP, MoveChecks
+from swarmlab.manager.rebalancer.notes import format_names
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.task_states import is_live, waits_for_room
+from swarmlab.plugin import WINDOW, Flags, Move, Moves, Refusals
+from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.move_rules import ONLY_REPLICA
+from swarmlab.plugin.nodes import OVERLOADED
+
+#: Most nodes or waiting services that get a note of each kind, and most reasons in one note.
+MOST_NOTES = MOST_REASONS = 3
+#: Most moves that are tried for one note.
+MOST_TRIES = 50
+_MAKE_ROOM = "the setting make-room=true allows such moves (in a simulation, --set rebalancer.make-room=true)"
+
+
+class StandstillNotes:
+    """Notes about the cluster `view`, which has the moves of a plan. `refused`: the moves that it lacks."""
+
+    def __init__(
+        self,
+        view: SchedulerView,
+        context: VettingContext,
+        proposers: Sequence[MoveProposer],
+        refused: Sequence[Move] = (),
+    ) -> None:
+        self._view, self._context, self._proposers, self._checks = view, context, proposers, MoveChecks(context)
+        self._refused = {move.service: str(move.why) for move in refused}
+        self._planner = " and ".join(dict.fromkeys(each.name for each in proposers))
+
+    def write(self, *, reads_usage: bool) -> Iterator[str]:
+        """Yield all notes. `reads_usage`: whether a proposer has read the measured usage."""
+        if any(each.aim == "spread" for each in self._proposers) and not self._view.cost_plugins:
+            yield from self._write_empty()
+        if self._view.usage_source:
+            yield from self._write_overloaded(reads_usage)
+        if not self._context.state.settings.make_room:
+            yield from self._write_waiting()
+
+    def _write_empty(self) -> Iterator[str]:
+        nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[str]]()
+        crowded = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist()
+        for at in np.flatnonzero(nodes.ready & (guests == 0))[: MOST_NOTES * bool(crowded)].tolist():
+            otherwise = f"{self._planner} finds no gain in the move; 'swarmlab strategy show' lists its parameters"
+            moves = {move.service: move for move in reversed([*self._list_moves(crowded)])}
+            why = self._join(
+                {move: self._find_reason(move, np.arange(len(nodes)) == at) or otherwise for move in moves.values()}
+            )
+            found.setdefault(why, []).append(nodes.hostnames[at])
+        yield from (
+            f"{format_names(names)} stay{'s' * (len(names) == 1)} empty: {why}" for why, names in found.items() if why
+        )
+
+    def _write_overloaded(self, reads_usage: bool) -> Iterator[str]:
+        view, nodes = self._view, self._view.nodes
+        samples = 0.5, api.Duration(max(WINDOW, 2 * view.usage_interval))
+        usage, totals = view.usage(None, *samples), np.array([nodes.cpu_total, nodes.memory_total])
+        totals = np.where(totals > 0, totals, np.inf)
+        shares = np.array([usage.nano_cpus, usage.memory_bytes]) / totals
+        otherwise = f"{self._planner} finds no lasting gain in a move"
+        if not reads_usage:
+            otherwise = f"{self._planner} does not read the measured usage; rebalance does with --set usage=on"
+        for at in np.flatnonzero(usage.known & nodes.ready & (shares.max(axis=0) > OVERLOADED))[:MOST_NOTES].tolist():
+            reasons, resource = {}, int(shares[:, at].argmax())
+            for move in self._list_moves([at]):
+                own = view.task_usage(*samples)[move.task]
+                if (size := np.array([[own.nano_cpus], [own.memory_bytes]]))[resource]:
+                    fits = (nodes.ready | nodes.asleep) & (shares + size / totals <= OVERLOADED).all(axis=0)
+                    reasons[move] = (
+                        (self._find_reason(move, fits) or otherwise)
+                        if fits.any()
+                        else "no other node has room for its usage"
+                    )
+            state = f"stays overloaded, at {100 * shares[resource, at]:.0f} % of its {('CPU', 'memory')[resource]}"
+            yield f"{nodes.hostnames[at]} {state}: {self._join(reasons) or 'no task that could move causes that'}"
+
+    def _write_waiting(self) -> Iterator[str]:
+        view = self._view
+        waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_room(task)} & view.services.keys()
+        for group in map(view.group_of, sorted(waiting)[:MOST_NOTES]):
+            fixed = np.any([each.mask for each in view.refusals(group) if each.is_fixed], axis=0)
+            for move in (
+                ()
+                if view.capacity(group).any()
+                else self._list_moves(np.flatnonzero(view.nodes.ready & ~fixed).tolist())
+            ):
+                targets = (
+                    self._find_targets(move) if view.without_tasks([move.task]).capacity(group).any() else np.zeros(0)
+                )
+                ends = (
+                    Moves(moves=(replace(move, to=view.nodes.ids[at]),)) for at in targets.nonzero()[0][:MOST_REASONS]
+                )
+                if any(view.after(end).capacity(group).any() for end in ends):
+                    why, other = self._check_departure(move), view.services[move.service].name
+                    note = f"{group.service_name} waits, although a move of {other} would make room; {_MAKE_ROOM}"
+                    yield f"{note}, but {why}" if why else note
+                    break
+
+    def _list_moves(self, sources: Sequence[int]) -> Iterator[Move]:
+        """Return a move without a target for one task of each service on each of these nodes."""
+        view, bound, scope = self._view, self._view.table.base.node_bound, self._context.services
+
+        def list_tasks(at: int) -> Iterator[api.Task]:
+            tasks = (
+                task for task in view.snapshot.tasks_on(view.nodes.ids[at]) if is_live(task) and view.task(task.id)
+            )
+            own = {task.service_id: task for task in tasks if task.id not in view.moved_tasks}
+            return (
+                task for service, task in own.items() if service in (scope or view.services) and service not in bound
+            )
+
+        tasks = islice((task for at in sources for task in list_tasks(at)), MOST_TRIES)
+        return (self._checks.with_task(Move(task.id, api.NodeId(""), "")) for task in tasks)
+
+    def _check_departure(self, move: Move) -> api.Reason | None:
+        why = self._checks.check_departure(move)
+        return ONLY_REPLICA if why == LEAVES_GAP else why  # The other way out holds only for emptying a node.
+
+    def _find_targets(self, move: Move) -> Flags:
+        room = find_room(self._view, move)
+        room[self._view.nodes.index(move.source)] = False
+        return room & ~find_breaking_targets(self._view, move, room)
+
+    def _find_reason(self, move: Move, wanted: Flags) -> str:
+        """Return what keeps the task from all wanted nodes; empty if nothing does."""
+        view, group, at = self._view, self._view.group_of(move.service), int(wanted.argmax())
+        refusals = [each for each in view.with_replaced(move.task).refusals(group) if each.mask[at]]
+        if fixed := next((each for each in refusals if each.kind == "node" and each.mask[wanted].all()), None):
+            return self._describe(fixed)
+        if reason := self._check_departure(move) or self._refused.get(move.service):
+            return str(reason)
+        if not (targets := self._find_targets(move) & wanted).any():
+            broken = find_broken_rule(view, replace(move, to=view.nodes.ids[at]))
+            return (
+                self._describe(refusals[0])
+                if refusals
+                else str(broken or "the node is flapping; see the setting stable")
+            )
+        parts = view.without_tasks([move.task]).score_parts(group)
+        lower = [
+            part.plugin for part in parts if part.values[targets].max() < part.values[view.nodes.index(move.source)]
+        ]
+        return f"it prefers its node, by {lower[0]}" if lower else ""
+
+    def _describe(self, refusal: Refusals) -> str:
+        return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"
+
+    def _join(self, reasons: dict[Move, str]) -> str:
+        """Return the commonest reasons, each after its services."""
+        names: dict[str, list[str]] = {}
+        for name, why in sorted((self._view.services[move.service].name, why) for move, why in reasons.items()):
+            names.setdefault(why, []).append(name)
+        commonest = sorted(names, key=lambda why: -len(names[why]))[:MOST_REASONS]
+        return "; ".join(f"{format_names(names[why], MOST_REASONS)} ({why})" for why in commonest)

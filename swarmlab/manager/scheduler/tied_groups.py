@@ -1,0 +1,76 @@
+"""Places the groups of a batch as one if a hard term keeps them together, under any strategy.
+
+The *follower* has the term, and its *partners* are the groups that the term is about. Partners come first, and go only
+where their followers fit, too. The followers come right after them, so that no other group takes that room.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.scheduler import affinity, filters
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.plugin import ClusterView, Group, Ints, ResolvedTerm
+
+
+class FollowingGroup(NamedTuple):
+    """A group of the batch, and its term about a partner."""
+
+    group: Group
+    term: ResolvedTerm
+
+
+def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list[FollowingGroup]]:
+    """Return {id of a partner: its followers}. Groups of different priorities are placed apart."""
+    members: dict[api.ServiceId, list[Group]] = {}
+    for group in groups:
+        members.setdefault(group.service, []).append(group)
+    found: dict[str, list[FollowingGroup]] = {}
+    for group in groups:
+        for each in view.binding_terms(group):
+            if each.owner == group.service and each.term.hard and not (each.term.avoid or each.choices):
+                for partner in (one for aim in each.aims if aim != group.service for one in members.get(aim, ())):
+                    if partner.priority == group.priority:
+                        found.setdefault(partner.id, []).append(FollowingGroup(group, each))
+    return found
+
+
+def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[FollowingGroup]]) -> list[Group]:
+    """Return the groups with each follower right after its last partner. Those that follow in a circle come last."""
+    awaited: dict[str, set[str]] = {group.id: set() for group in groups}
+    for partner, own in followers.items():
+        for each in own:
+            awaited[each.group.id].add(partner)
+    ordered: dict[str, Group] = {}
+    stack = [group for group in reversed(groups) if not awaited[group.id]]
+    while stack:
+        group = stack.pop()
+        ordered[group.id] = group
+        for each in reversed(followers.get(group.id, ())):
+            if awaited[each.group.id] == {group.id}:
+                stack.append(each.group)
+            awaited[each.group.id].discard(group.id)
+    return [*ordered.values(), *(group for group in groups if group.id not in ordered)]
+
+
+def leave_room(
+    room: Ints, partner: Group, followers: Sequence[FollowingGroup], view: ClusterView, table: BranchNodeTable
+) -> Ints:
+    """Return the partner's `room` if each task brings its share of the followers."""
+    shared, joint = room, partner.reservation
+    for group, resolved in followers:
+        fits, share = view.node_capacity(group), -(-group.count // partner.count)
+        for other in view.binding_terms(group):
+            is_binding = other.term.hard and not other.choices and (other.term.avoid or other.owner == group.service)
+            if is_binding and other != resolved and (mask := affinity.placement_mask(other, group, table)).any():
+                fits = fits * mask
+        domains = affinity.tasks_per_domain((), resolved.term, table)[1]
+        fits = np.bincount(domains, fits).astype(np.int64)[domains]
+        shared = np.where(fits < group.count, np.minimum(shared, fits // share), shared)
+        if resolved.term.domain == "node.id":
+            cpu, memory = share * group.reservation.nano_cpus, share * group.reservation.memory_bytes
+            joint = replace(joint, nano_cpus=joint.nano_cpus + cpu, memory_bytes=joint.memory_bytes + memory)
+    return np.minimum(shared, filters.resource_capacity(replace(partner, reservation=joint), table))

@@ -1,0 +1,180 @@
+"""Where running tasks may go, for searches and levelling. `ClusterView.move_targets` is the form for one task.
+
+Both are computed on the cluster without the tasks that move, since a move adds no task to a zone or a quota. A filter
+of a plugin may depend on anything, so a problem can allow too much. `after_changes` checks a result with all rules.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from msgspec import structs
+
+from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints, Placement, Plan
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.search_problem import DomainRule, SearchProblem
+from swarmlab.plugin.views import ClusterView
+
+
+@dataclass(kw_only=True)
+class RunningProblem(SearchProblem):
+    """The problem of moving tasks of replicated services, one group for each. Provisional."""
+
+    #: The tasks of the problem, and the cluster without them.
+    held: Counts
+    rest: ClusterView
+    #: The rules of which the problem has no exact model.
+    gaps: list[str] = field(default_factory=list)
+
+    @classmethod
+    def of_running(
+        cls, groups: Sequence[Group], view: ClusterView, held: Counts, *, keeps_tiers: bool = True
+    ) -> "RunningProblem":
+        """Return the problem of moving the tasks `held`, without costs. `keeps_tiers`: see `find_tiers`."""
+        rest = view.after(Plan(tuple(Placement.of(each.id, -own) for each, own in zip(groups, held.T, strict=True))))
+        limits, gaps = zip(
+            *(_find_limit(*each, view, rest, len(groups) > 1) for each in zip(groups, held.T, strict=True)), strict=True
+        )
+        base = SearchProblem.of_resources(groups, view.nodes, limits, held)
+        problem = cls(**vars(base), held=held, rest=rest, gaps=[*filter(None, gaps)])
+        problem.add_hard_rules(rest, is_running=True)
+        for at, group in enumerate(groups):
+            if keeps_tiers and gaps[at]:
+                problem.frozen[at] = gaps[at] == _PODS and group.service in view.depended_services
+                if (tiers := cls.find_tiers(view, group)).any():
+                    tasks = np.bincount(tiers, held[:, at]).astype(np.int64)
+                    problem.rules.append(DomainRule("over", tiers, [], [at], 1, -tasks))
+        problem.groups = [structs.replace(group, priority=0) if group.priority else group for group in groups]
+        return problem
+
+    @staticmethod
+    def find_tiers(view: ClusterView, group: Group) -> Ints:
+        """Return the ranked choice of each node, or its domain of hard spread. No move for balance changes a task's."""
+        tiers, domains = view.ranks(group), view.move_domains(group)
+        return tiers * (int(domains.max()) + 1) + domains if domains.any() else tiers
+
+    @staticmethod
+    def after_changes(view: ClusterView, changes: Sequence[tuple[Group, Ints]]) -> ClusterView | None:
+        """Return the branch with so many more or fewer tasks on each node; None if that breaks a rule."""
+        branch, waiting = view, []
+        for group, change in changes:
+            if (change > _find_present_room(branch, group)).any():
+                waiting.append((group, np.maximum(change, 0)))
+            branch = branch.after(Placement.of(group.id, change))
+        for group, arrivals in waiting:  # They need the room that others leave, or their partners.
+            before = branch.after(Placement.of(group.id, -arrivals))
+            if view.pod_preferences(group) is not None:
+                if (arrivals > _find_present_room(before, group)).any():
+                    return None
+            elif before.why_infeasible(Plan((Placement.of(group.id, arrivals),))):
+                return None
+        is_depended = any(group.service in view.dependents for group, _ in changes)
+        return None if is_depended and (broken := _count_broken(branch)) and broken > _count_broken(view) else branch
+
+    def add_resources(self, need: Floats, free: Floats) -> None:
+        """Add rows to `need` and `free`. The tasks fit where they are."""
+        self.need, self.free = (
+            np.vstack((self.need, need)),
+            np.vstack((self.free, np.maximum(free, need @ self.held.T))),
+        )
+
+    def find_bounds(self) -> tuple[Ints, Ints, list[tuple[Ints, Ints]]]:
+        """Return the fewest and the most tasks of the only group on each node, and (domains, most tasks in each)."""
+        held, needed = self.held[:, 0].astype(np.int64), self.need[:, 0] > 0
+        low, high, wide = np.zeros_like(held), self.limit[:, 0].astype(np.int64), []
+        for need, free in zip(self.need[needed, 0], self.free[needed], strict=True):
+            high = np.minimum(high, np.maximum(free / need, held)).astype(np.int64)
+        for rule in self.rules:
+            domains = np.arange(len(held)) if rule.domains is None else rule.domains.astype(np.int64)
+            tasks, count = np.bincount(domains, held).astype(np.int64), self.groups[0].count
+            bound, counted = (np.broadcast_to(each, tasks.shape) for each in (rule.bound_base, rule.counted_base))
+            if rule.form == "few" and rule.counted:  # The last partner stays, on the fullest node of its domain.
+                order = np.lexsort((-held, domains))
+                fullest = order[np.diff(domains[order], prepend=-1) > 0]
+                low[fullest] |= ((bound > 0) & (counted < 0) & (tasks > 0))[domains[fullest]]
+                continue
+            if rule.form == "over" and rule.counted:
+                most = np.where((bound > 0) | bool(rule.bound), -counted, count)
+            elif rule.bound or rule.counted:
+                most = count * {"over": counted <= 0, "few": counted >= 0, "together": tasks > 0}[rule.form]
+            else:
+                continue
+            high = np.minimum(high, (most := np.maximum(most, tasks))[domains])
+            if rule.domains is not None:
+                wide.append((domains, most))
+        return low, high, wide
+
+    def split(self, owners: Ints, held: Counts) -> "RunningProblem":
+        """Return the problem with groups in parts. `owners`: the group of each part, ascending; `held`: its tasks."""
+        parts = [each.tolist() for each in np.split(np.arange(len(owners)), np.flatnonzero(np.diff(owners)) + 1)]
+
+        def to_parts(groups: Sequence[int]) -> list[int]:
+            return [part for group in groups for part in parts[group]]
+
+        shared = (DomainRule("over", None, [], [at], 1, -self.limit[:, at]) for at, own in enumerate(parts) if own[1:])
+        return replace(
+            self,
+            groups=[
+                structs.replace(self.groups[at], count=int(count))
+                for at, count in zip(owners, held.sum(axis=0), strict=True)
+            ],
+            need=self.need[:, owners],
+            limit=self.limit[:, owners],
+            frozen=self.frozen[owners],
+            rules=[
+                rule._replace(bound=to_parts(rule.bound), counted=to_parts(rule.counted))
+                for rule in (*self.rules, *shared)
+            ],
+            scores=self.scores and (self.scores[0][:, owners], self.scores[1][:, owners]),
+            held=held,
+        )
+
+    @staticmethod
+    def list_domains(view: ClusterView, group: Group) -> Iterator[Ints | Counts]:
+        """Yield the domains in which rules count the group's tasks. A move within them never waits for another one."""
+        yield from (domains for domains, _ in view.domain_limits(group))
+        keys = (each.term.domain for each in view.binding_terms(group) if each.term.hard)
+        yield from (view.nodes.domain(key)[0] for key in dict.fromkeys(keys) if key != "node.id")
+
+
+_PODS, _CHOICES, _FILTERS = "rules between pods", "ranked choices", "filters of plugins that count other tasks"
+
+
+def _find_limit(group: Group, held: Counts, view: ClusterView, rest: ClusterView, has_others: bool) -> tuple[Ints, str]:
+    """Return the most tasks of the group on each node, and the gap of that answer. `has_others`: other groups move."""
+    gap = ""
+    if view.pod_preferences(group) is not None:  # The rules of pods must also hold while the old ones run.
+        limit, gap = held + _find_present_room(view, group), _PODS
+        if has_others:  # A full node may swap one.
+            others = [each.mask for each in view.refusals(group) if each.kind != "room"]
+            limit += _find_refused(view, group, "room") & ~np.any(others, axis=0)
+    else:
+        if has_others and any(not each.kind for one in (view, rest) for each in one.refusals(group)):
+            alone = view.after(Placement.of(group.id, -held))
+            if (_find_refused(alone, group, "") != _find_refused(rest, group, "")).any():
+                rest, gap = alone, _FILTERS
+        limit = rest.node_capacity(group)
+        if any(each.choices and each.term.hard for each in view.binding_terms(group)):
+            ranks, gap = view.ranks(group), _CHOICES
+            limit = limit * (ranks <= ranks[view.capacity(group) > 0].min(initial=ranks.max()))
+    return np.maximum(limit * ~view.nodes.on_hold, held), gap
+
+
+def _find_refused(view: ClusterView, group: Group, kind: str) -> Flags:
+    refused = np.zeros(len(view.nodes), np.bool_)
+    for each in view.refusals(group):
+        refused |= each.mask & (each.kind == kind)
+    return refused
+
+
+def _find_present_room(view: ClusterView, group: Group) -> Ints:
+    """Return the room while no task has left. Moves within the domains of hard spread use none of their room."""
+    if view.pod_preferences(group) is None or not view.move_domains(group).any():
+        return view.move_capacity(group)
+    return view.capacity_without_affinity(group) * (view.move_capacity(view.group_of(group.service)) > 0)
+
+
+def _count_broken(view: ClusterView) -> int:
+    """Return the number of violations. A branch of counts still lists the tasks that have left."""
+    nodes = view.nodes
+    return sum(bool(nodes.tasks_of(each.service_id)[nodes.index(each.node_id)]) for each in view.violations())

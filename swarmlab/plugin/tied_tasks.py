@@ -1,0 +1,75 @@
+"""Sets of tasks that a search moves as one, since a rule keeps them together and none of them may leave alone."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
+
+from swarmlab.plugin.decisions import Floats
+from swarmlab.plugin.search_state import LocalSearchState
+
+
+class TiedTasks:
+    """Finds the sets in the present placement of a search. A set has the cell of each of its tasks, ascending."""
+
+    def __init__(self, state: LocalSearchState) -> None:
+        self._state, rules = state, state.problem.rules
+        ties = [
+            at
+            for at, rule in enumerate(rules)
+            if rule.counted and (rule.form == "together" or (rule.form == "few" and rule.bound))
+        ]
+        # A move within a zone takes only the neighbours on its node along, and it may pay to break a weighted term.
+        choices = dict.fromkeys(
+            tuple(at for at in ties if (wide or rules[at].domains is None) and (weighted or rules[at].tier is None))
+            for wide, weighted in product((True, False), repeat=2)
+        )
+        #: For each choice of rules, all of them first: {group: its rules}.
+        self._choices = [dict[int, list[int]]() for _ in choices]
+        for by_group, choice in zip(self._choices, choices, strict=True):
+            for at in choice:
+                for group in (*rules[at].bound, *rules[at].counted):
+                    by_group.setdefault(group, []).append(at)
+
+    def list_sets(self, heights: Floats) -> Iterator[tuple[int, ...]]:
+        """Yield each set of several tasks once: those of the highest nodes first, and there of the fullest cells."""
+        state, seen, tied = self._state, set[tuple[int, ...]](), sorted(self._choices[0])
+        nodes, columns = (state.counts[:, tied] > state.floor[:, tied]).nonzero()
+        cells = [(node, tied[column]) for node, column in zip(nodes.tolist(), columns.tolist(), strict=True)]
+        for cell in sorted(cells, key=lambda cell: (-heights.item(cell[0]), -state.counts.item(cell))):
+            for ties, has_partners in product(self._choices, (True, False)):
+                found = self._complete(cell, ties, has_partners)
+                if len(found) > 1 and found not in seen:
+                    seen.add(found)
+                    yield found
+
+    def _complete(
+        self, first: tuple[int, int], ties: Mapping[int, Sequence[int]], has_partners: bool
+    ) -> tuple[int, ...]:
+        """Return a task with all that would lose their last partner. `has_partners`: each also takes one along."""
+        state, taken, unchecked = self._state, Counter([first]), [first]
+        assert state.rules is not None
+        while unchecked:
+            node, group = unchecked.pop()
+            for at in ties.get(group, ()):
+                rule, more = state.problem.rules[at], dict[tuple[int, int], int]()
+                counted = self._find_near(at, node, rule.counted)
+                if rule.form == "together":
+                    more = counted
+                elif group in rule.counted and state.rules.count_at(at, node) < sum(taken[cell] for cell in counted):
+                    more = self._find_near(at, node, rule.bound)
+                elif has_partners and not any(other in rule.counted for _, other in taken):
+                    movable = [cell for cell in counted if counted[cell] > state.floor[cell]]
+                    more = dict.fromkeys(sorted(movable, key=lambda cell: cell[0] != node)[:1], 1)
+                unchecked += (cell for cell in more if more[cell] > taken[cell])
+                taken |= Counter(more)
+        return tuple(sorted(node * state.width + group for node, group in taken.elements()))
+
+    def _find_near(self, rule: int, node: int, groups: Sequence[int]) -> dict[tuple[int, int], int]:
+        """Return {(node, group): tasks} of these groups in the node's domain."""
+        counts, domains = self._state.counts, self._state.problem.rules[rule].domains
+        nodes = (
+            [node]
+            if domains is None
+            else ((domains == domains[node]) & counts[:, groups].any(axis=1)).nonzero()[0].tolist()
+        )
+        return {cell: counts.item(cell) for cell in product(nodes, groups) if counts.item(cell)}
