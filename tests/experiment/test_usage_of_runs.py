@@ -121,6 +121,17 @@ def test_rebalance_relieves_hot_nodes_and_then_rests(usage, tasks, moves):
     assert (result.metrics["moves"], result.series["overloaded_time"][-1]) == (moves, 0)
 
 
+@pytest.mark.parametrize(("score", "moves"), [(1.0, 1), (0.0, 0)], ids=["equal", "lower"])
+def test_rebalance_relieves_no_node_by_a_move_to_a_lower_score(score, moves):
+    """Both busy tasks are placed on the first node, and use 95 % of it. The second node has `score` for them."""
+    file = plugin(
+        "def swarmlab_score(group):\n"
+        "    import numpy as np\n"
+        f"    return Scores(np.array([1.0, {score}])) if group.service_name in ('a', 'c') else None"
+    )
+    assert run(write("0,a,,0.95,\n0,c,,0.95,\n"), "rebalance", plugins=[file])["moves"] == moves
+
+
 def test_rebalance_can_ignore_usage():
     assert run(write(HOT), "rebalance", parameters={"usage": "off"})["moves"] == 0
     with pytest.raises(api.PluginError, match="usage is 'maybe'"):

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from swarmlab.api import PluginError, TaskId
-from swarmlab.plugin import Host, Limit, NodeTable, hookimpl
+from swarmlab.plugin import Host, Limit, NodeTable, Placement, Plan, hookimpl
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from swarmlab.testing.conformance import CHECKS, conformance
 
@@ -45,6 +45,14 @@ def test_a_limit_holds_for_a_whole_batch(strategy: str) -> None:
     assert sum(harness.on().values()) == 3
     assert set(harness.pending().values()) == {"no suitable node (enough is enough on 4 nodes)"}
     assert len(harness.pending()) == 2
+
+
+@pytest.mark.parametrize(("counts", "fits"), [([3, 0], True), ([1, 2], True), ([2, 2], False), ([0, 4], False)])
+def test_a_plan_must_keep_a_limit_on_all_nodes_of_a_domain_together(counts: list[int], fits: bool) -> None:
+    host = a_host("spread", few=limiting(cluster_wide(3)))
+    view = SchedulerHarness([a_node("n0"), a_node("n1")], a_service("web", 4), host=host).seen()
+    plan = Plan((Placement.of(view.group_of("web", 4).id, np.array(counts)),))
+    assert (view.why_infeasible(plan) is None) == fits
 
 
 def test_several_limits_all_hold() -> None:

@@ -108,9 +108,10 @@ def test_a_node_with_such_tasks_can_be_emptied():
     assert result(cluster) == ([0, 1], [0, 3])
 
 
-def test_nothing_moves_while_a_filter_fails():
+@pytest.mark.parametrize("hook", ["filter", "limit"])
+def test_nothing_moves_while_a_hard_rule_fails(hook):
     broken = []
-    cluster = pair_on_w1(to_w2("db", "app"), filter=lambda: 1 / 0 if broken else None, strict=False)
+    cluster = pair_on_w1(to_w2("db", "app"), strict=False, **{hook: lambda: 1 / 0 if broken else None})
     broken.append(True)
     cluster.join()
     assert result(cluster) == ([1, 0], [3, 0])

@@ -9,6 +9,7 @@ from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 from swarmlab.api import SECOND, Availability, Instant, NodeId, NodeSpec, NodeState, NodeStatus
 from swarmlab.manager.controlapi.nodes import stop_by_user
 from swarmlab.manager.rebalancer import Rebalancer
+from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import ClusterView, Host, Moves, Trigger
 from swarmlab.store import BecameLeader
@@ -143,6 +144,17 @@ def test_a_node_is_suspect_in_a_plan_for_ten_minutes_and_on_hold_until_it_is_sta
     assert _plan_and_read_n2(harness, "n4") == (True, False)
     harness.wait(9 * 60)
     assert _plan_and_read_n2(harness, "n5") == (False, False)
+
+
+@pytest.mark.parametrize("strategy", ["rebalance", "optimal-moves"])
+def test_a_strategy_levels_over_the_nodes_that_are_not_flapping(harness: RebalancerHarness, strategy: str) -> None:
+    harness.put(node("n3"))
+    for _ in range(3):
+        _lose(harness)
+    host = Host.load(strategy, strict=True)
+    plan = plan_moves(harness.rebalancer.term.vetting_context(Trigger("manual"), harness.now), host, host.strategy)
+    assert [each.to for each in plan.moves] == ["n3", "n3"]
+    assert not plan.refused
 
 
 def test_three_losses_in_eight_minutes_make_a_node_suspect_but_not_flapping(harness: RebalancerHarness) -> None:

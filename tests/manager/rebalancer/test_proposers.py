@@ -8,7 +8,7 @@ from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
 from swarmlab.manager.rebalancer import pause, resume
-from swarmlab.plugin import Host, Move, Moves, Refusals, Strategy, hookimpl
+from swarmlab.plugin import Host, Limit, Move, Moves, Refusals, Strategy, hookimpl
 
 
 def cluster_with(*proposers, strategy="spread", every=0, nodes=2, replicas=7, strict=True, **hooks):
@@ -129,6 +129,30 @@ def test_a_proposer_whose_best_move_is_refused_gets_to_its_next():
     cluster.join()
     cluster.wait(2)
     assert (cluster.counts("api"), cluster.counts("web")) == ([2, 0], [1, 3])
+
+
+def test_a_full_domain_has_targets_for_its_own_tasks():
+    def allow_four(nodes):
+        return Limit(np.zeros(len(nodes), np.int64), np.array([4 - int(nodes.tasks.sum())]), "four in all")
+
+    cluster = cluster_with(to_emptiest, nodes=1, replicas=4, swarmlab_limit=hookimpl(allow_four))
+    cluster.join()
+    cluster.wait(2)
+    assert cluster.counts("web") == [2, 2]
+
+
+def test_a_long_interval_of_one_proposer_does_not_delay_another():
+    calls = []
+    plugins = {
+        "rare": SimpleNamespace(swarmlab_rebalance=hookimpl(lambda: None), rebalance_every=api.HOUR),
+        "frequent": SimpleNamespace(
+            swarmlab_rebalance=hookimpl(lambda view: calls.append(view.now)), rebalance_every=api.MINUTE
+        ),
+    }
+    cluster = LongCluster(Host(Host.load().strategy, plugins, strict=True))
+    cluster.join()
+    cluster.wait(10)
+    assert np.diff(calls)[-5:].tolist() == [api.MINUTE] * 5
 
 
 def test_a_spent_budget_is_reported_and_only_postpones():

@@ -190,6 +190,15 @@ def test_ended_tasks_release_their_resources_stopping_tasks_do_not() -> None:
     assert harness.task("next").node_id == "n0"
 
 
+def test_a_task_that_begins_to_stop_makes_room_under_max_replicas() -> None:
+    web = a_service("web", 2, max_replicas=1)
+    harness = SchedulerHarness(a_node("n0"), web, a_task("old", web, node="n0", state=TaskState.RUNNING))
+    harness.create(a_task("next", web, slot=2))
+    assert list(harness.pending()) == ["next"]
+    harness.change(Task, "old", desired_state=TaskState.SHUTDOWN)
+    assert harness.task("next").node_id == "n0"
+
+
 def test_tasks_that_ended_before_the_term_hold_no_resources() -> None:
     """TestSchedulerPreexistingDeadTask."""
     web = a_service("web", cpus=3)

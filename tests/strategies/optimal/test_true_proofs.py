@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 from test_optimal_moves import arrangements
 
+from swarmlab.api import SECOND
 from swarmlab.plugin import Host, Refusals, Scores, hookimpl, local_search
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
@@ -92,6 +93,21 @@ def test_no_placement_beats_a_proof(method, seed, monkeypatch):
         assert method == "swaps" or in_team.sum() > 1, "only a quota of several services has no model"
     if proof["bound"] is not None:
         assert proof["bound"] <= (best[2] if proof["goal"] == objective else max(best[:2]))
+
+
+@pytest.mark.parametrize("joins", [False, True])
+def test_a_node_that_joins_during_the_search_prevents_a_proof(joins):
+    """The tasks need three of the small nodes, or only the large one."""
+    services = [a_service(f"s{at}", 1, cpus=3) for at in range(3)]
+    tasks = [task for each in services for task in tasks_of(each, 1)]
+    host = Host.load("optimal", parameters={"objective": "pack", "cells": 0}, strict=True)
+    harness = SchedulerHarness([a_node(f"n{at}", cpus=5) for at in range(3)], services, tasks, host=host, hurried=True)
+    assert len(harness.pending()) == 3
+    if joins:
+        harness.create(a_node("n3", cpus=9))
+    harness.pass_time(SECOND)
+    proof = first_proof(harness)
+    assert (proof["value"], proof["bound"], proof["outcome"]) == ((3, 1, "greedy") if joins else (3, 3, "optimal"))
 
 
 def place_with(plugin, *services):

@@ -1,0 +1,21 @@
+"""`LocalSearch` on a `SearchProblem`, as the author of a strategy uses them."""
+
+import numpy as np
+import pytest
+
+from swarmlab.plugin import LocalSearch, SearchProblem
+from swarmlab.testing import SchedulerHarness, a_node, a_service
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["small tasks first", "large task first"])
+@pytest.mark.parametrize(("cpus", "wanted"), [(5, [[1, 1], [1, 0]]), (4, [[2, 0], [0, 1]])], ids=["room", "no room"])
+def test_a_swap_must_fit_on_both_nodes(cpus, wanted, order):
+    """Each task costs less on the other node. No single move fits, and a swap needs 5 CPUs on the larger node."""
+    nodes = [a_node(f"n{at}", cpus=each) for at, each in enumerate([cpus, 3][::order])]
+    view = SchedulerHarness(nodes, a_service("small", 2, cpus=2), a_service("large", 1, cpus=3)).seen()
+    problem = SearchProblem.of([view.group_of("small", 2), view.group_of("large", 1)], view)
+    start = np.array([[2, 0], [0, 1]][::order], np.int32)
+    problem.linear[SearchProblem.OBJECTIVE] = (start > 0).astype(np.float64)
+    search = LocalSearch(problem, start, steps=100)
+    search.finish(search.descend())
+    assert search.best.tolist() == wanted[::order]
