@@ -175,7 +175,8 @@ class BalanceSearch:
 
     def _is_worth_levelling(self, state: LocalSearchState, moves: StepMoves) -> bool:
         """Return whether a step levels enough. Between two full nodes, no task is restarted without a gain."""
-        gains = [self._plans[at].is_gain(state.counts[:, at].astype(np.int64), old, new) for at, old, new in moves]
+        steps = {at: [move[1:] for move in moves if move[0] == at] for at, _, _ in moves}
+        gains = [self._plans[at].is_gain(state.counts[:, at].astype(np.int64), own) for at, own in steps.items()]
         fits = ((state.used[:, new] + state.need[:, at] <= state.free[:, new]).all() for at, _, new in moves)
         move_anyway = (state.counts[old, at] > self._plans[at].start[old] for at, old, _ in moves)
         return all(gains) or (any(gains) and (any(fits) or any(move_anyway)))

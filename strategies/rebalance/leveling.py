@@ -164,7 +164,13 @@ class ServicePlan:
     @cached_property
     def suited(self) -> Flags:
         """Nodes that can run its tasks if they have room."""
-        return self._state.nodes.ready & ((self.start > 0) | ~unsuitable_nodes(self._state, self.group))
+        state, own = self._state, (self.service.id,)
+        suited = state.nodes.ready & ((self.start > 0) | ~unsuitable_nodes(state, self.group))
+        for each in state.binding_terms(self.group):
+            if each.term.hard and (each.owner,) == each.aims == own and not (each.term.avoid or each.choices):
+                domains = state.nodes.domain(each.term.domain)[0]  # Tasks that must be together are level there.
+                suited &= np.isin(domains, domains[self.start > 0])
+        return suited
 
     @cached_property
     def skew(self) -> ServiceSkew:
@@ -240,9 +246,12 @@ class ServicePlan:
             return 2 * (numbers.item(target) - numbers.item(source) + 1)
         return self.skew.change(numbers, source, target)
 
-    def is_gain(self, numbers: Ints, source: int, target: int) -> bool:
-        """Return whether a move makes the service more level by enough, and not at the expense of a small node."""
-        gain = -self.change(numbers, source, target) * self.weight(1)
+    def is_gain(self, numbers: Ints, steps: Iterable[tuple[int, int]]) -> bool:
+        """Return whether moves to one node make the service more level by enough, and the node is no small one."""
+        gain, numbers = 0.0, numbers.copy()
+        for source, target in steps:
+            gain -= self.change(numbers, source, target) * self.weight(1)
+            numbers[[source, target]] += -1, 1
         return gain > 0 and gain >= self._least_gain and not any(each[target] for each in self._reserves.values())
 
     def count_fewest_moves(self) -> int:

@@ -166,3 +166,10 @@ class MeasuredLoad(NodeLoadModel):
     @cached_property
     def _names(self) -> Sequence[str]:
         return self.room.view.nodes.hostnames
+
+
+def describe_cost(slack: float) -> str:
+    """Return the formula of `MeasuredLoad.measure`."""
+    bends = (HOT_WEIGHT, f"mean - {slack:g}"), (WARM_WEIGHT, WARM), (FULL_WEIGHT, NEARLY_FULL)
+    hot = " + ".join(f"{weight:g} x max(0, share - {bend})^2" for weight, bend in bends)
+    return f"max(0, 1 - {slack:g} - fill / mean)^2 + sum over cpu and memory of ({hot})"

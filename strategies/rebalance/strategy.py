@@ -14,6 +14,7 @@ from swarmlab.plugin import (
 
 from ..spread import Spread
 from .balance_plan import BalancePlan, BalanceRules
+from .measured_load import describe_cost
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
 from .node_load import LEAST_SCALE
 
@@ -89,6 +90,8 @@ class Rebalance(Spread):
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
             f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2) "
             "+ share of tasks out of place"
+            + f"; with measured usage, the term of a node is {describe_cost(slack)}"
+            * bool(self._usage_sources)
         )
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:

@@ -29,7 +29,7 @@ from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.views import ClusterView
 
 #: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.
-API: tuple[int, int] = (1, 1)
+API: tuple[int, int] = (1, 2)
 #: Counts of a placement of one task.
 _ONE = read_only(np.ones(1, np.int64))
 #: Allowed values of `Strategy.aim`.

@@ -1,0 +1,81 @@
+"""`rebalance` with measured usage, beside other features."""
+
+from pathlib import Path
+
+import pytest
+
+from swarmlab.laboratory import run_workload
+
+SINGLE = "swarmlab.rebalance.allow=one-replica"
+PACKING = str(Path(__file__).parents[2] / "examples/plugins/pack_by_usage.py")
+HEADS = {
+    "machines": "name,cpus,memory,labels",
+    "tasks": "arrival,count,service,labels",
+    "usage": "at,service,cpus,memory",
+    "events": "at,machine,event",
+}
+TWO, LATE = ["a,4,8GiB,", "b,4,8GiB,"], ["20m,b,start"]
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(strategy="rebalance", **arguments):
+        for name in HEADS.keys() & arguments:
+            (tmp_path / f"{name}.csv").write_text("\n".join([HEADS[name], *arguments.pop(name), ""]))
+        return run_workload(str(tmp_path), "", strategy, horizon="3h", **arguments)
+
+    return run
+
+
+def outcome(result):
+    return result.metrics["moves"], result.series["overloaded_time"][-1]
+
+
+@pytest.mark.parametrize("use", ["1.5,100MiB", "0.1,3GiB"])
+def test_levelling_overloads_no_node(run, use):
+    result = run(machines=["a,32,64GiB,", TWO[1]], events=LATE, tasks=["0,10,web,"], usage=[f"0,web,{use}"])
+    assert (result.metrics["moves"], result.metrics["overloaded_time"]) == (2, 0)
+
+
+def test_overload_outweighs_levelling(run):
+    assert outcome(run(machines=["a,32,64GiB,", TWO[1]], tasks=["0,8,web,"], usage=["0,web,1.5,"])) == (2, 0)
+
+
+@pytest.mark.parametrize("use", ["0.01,1MiB", "0.2,", ",500MiB"])
+def test_quiet_tasks_refill_a_cold_node(run, use):
+    tasks, usage = ([row.format(at) for at in range(10)] for row in ("0,1,s{}," + SINGLE, "0,s{}," + use))
+    assert outcome(run(machines=TWO, events=LATE, tasks=tasks, usage=usage)) == (4, 0)
+
+
+def test_tied_tasks_leave_an_overloaded_node(run):
+    rows = "0,1,db{0},{1}", "1,1,web{0},{1}|swarmlab.affinity.db=service==db{0}"
+    tasks = [row.format(app, SINGLE) for row in rows for app in "xy"]
+    assert outcome(run(machines=TWO, events=LATE, tasks=tasks, usage=["0,webx,2.5,", "0,weby,2.5,"])) == (2, 0)
+
+
+@pytest.mark.parametrize(
+    ("label", "usage", "cpus", "words"),
+    [
+        ("", "on", 3, "the label swarmlab.rebalance.allow=one-replica lets it move"),
+        (SINGLE, "off", 3, "--set usage=on"),
+        (SINGLE, "on", 5, "no other node has room for its usage"),
+    ],
+)
+def test_a_run_says_why_a_node_stays_overloaded(run, label, usage, cpus, words):
+    tasks = [f"{at},1,s{at},{label}" for at in range(4)]
+    result = run(machines=TWO, tasks=tasks, usage=[f"0,s0,{cpus},", f"0,s2,{cpus},"], parameters={"usage": usage})
+    [note] = result.held_back.standstill
+    assert note.startswith(f"a stays overloaded, at {50 * cpus} % of its CPU: s0, s2 (")
+    assert words in note
+
+
+@pytest.mark.parametrize(("strategy", "plugins"), [("binpack", [PACKING]), ("rebalance", [])])
+def test_overload_wakes_as_many_machines_as_it_needs(run, strategy, plugins):
+    result = run(
+        strategy,
+        plugins=["sleep", *plugins],
+        machines=[f"{name},4,8GiB,boot_time=2m" for name in "abcd"],
+        tasks=[f"0,1,x,{SINGLE}", f"10m,1,y,{SINGLE}"],
+        usage=[f"{at},{name},{cpus}," for at, cpus in (("0", 0.1), ("5m", 0.1), ("1h", 3)) for name in "xy"],
+    )
+    assert (outcome(result), result.series["nodes_used"][-1]) == ((1, 0), 2)

@@ -1,0 +1,47 @@
+"""Groups of one batch that must be together, and gangs that compete, under each kind of strategy."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from swarmlab.plugin import Host, hookimpl
+from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+
+NEAR = {"swarmlab.affinity.near": "service==cache"}
+
+
+def place(strategy, *services):
+    host = Host.load("optimal" if strategy == "goal" else strategy, ["affinity", "gang"], strict=True)
+    if strategy == "goal":
+        goal = SimpleNamespace(swarmlab_cost=hookimpl(lambda contents: 1.0 * (contents.tasks > 0)))
+        host = Host(host.strategy, {**host.hooks.plugins, "goal": goal}, strict=True)
+    tasks = [task for each in services for task in tasks_of(each, each.spec.replicated.replicas)]
+    return SchedulerHarness([a_node(f"n{at}", cpus=4) for at in range(4)], services, tasks, host=host)
+
+
+def test_a_term_of_another_service_stacks_no_replicas():
+    harness = place("spread", a_service("app", 4, labels=NEAR), a_service("cache", 4))
+    assert list(harness.on().values()) == [2] * 4
+
+
+@pytest.mark.parametrize("strategy", ["spread", "binpack", "first-fit", "least-allocated", "optimal", "goal"])
+@pytest.mark.parametrize(
+    ("app", "caches"),
+    [
+        (a_service("app", 4, cpus=1, labels=NEAR), 4),
+        (a_service("app", 3, cpus=1, labels=NEAR), 1),
+        (a_service("app", 1, labels=NEAR, constraints=["node.id==n2"]), 1),
+    ],
+    ids=["pairs", "one partner", "constraint"],
+)
+def test_a_partner_goes_where_its_followers_fit(strategy, app, caches):
+    assert place(strategy, app, a_service("cache", caches, cpus=1), a_service("other", 6, cpus=1)).pending() == {}
+
+
+def test_a_gang_that_cannot_fit_blocks_no_other_even_if_that_is_tied():
+    large, pair = a_service("all", 20, cpus=1, labels={"swarmlab.gang": "true"}), {"swarmlab.gang": "pair"}
+    harness = place(
+        "spread", large, a_service("app", 2, cpus=1, labels=pair | NEAR), a_service("cache", 2, cpus=1, labels=pair)
+    )
+    assert {task.split(".")[0] for task in harness.pending()} == {"all"}
+    assert sum(harness.on().values()) == 4
