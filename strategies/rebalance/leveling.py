@@ -79,14 +79,15 @@ class ServiceTasks:
 
     def __init__(self, service: ServiceView, view: ClusterView, check: Callable[[TaskView], str]) -> None:
         self._service, self._view, self._check = service, view, check
-        #: Number of tasks without a node.
+        #: Number of tasks without a node; 0 if no node takes them, since they fill no gap then.
         self.pending = 0
         #: Whether a slot has two tasks, because one is being replaced.
         self.doubled = False
         if not view.is_settled(service.id):
             tasks = view.tasks_of(service.id)
             slots = [task.slot for task in tasks if task.active]
-            self.pending = max(0, service.replicas - len(set(slots)))
+            missing = max(0, service.replicas - len(set(slots)))
+            self.pending = missing if missing and view.capacity(view.group_of(service.id)).any() else 0
             self.doubled = len(set(slots)) < len(slots) or any(task.replaced for task in tasks)
         self._movable: dict[NodeId, list[TaskView]] = {}
 

@@ -3,7 +3,7 @@
 Usage changes all the time, so equal shares are not worth their moves. A node costs nothing between *cold* and *hot*:
 
 * It is cold if its tasks, their CPU and their memory are all more than the slack below the cluster's mean.
-* It is hot if its share of a resource is more than the slack above the mean, or above `WARM`.
+* It is hot if its share of a resource is more than the slack above the mean, or half of that and above `WARM`.
 * From `NEARLY_FULL` on, the cost rises so steeply that it outweighs all other terms.
 """
 
@@ -141,7 +141,11 @@ class MeasuredLoad(NodeLoadModel):
         )
         fill = ((amounts - idle) / fair).max(axis=0)
         shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
-        bends = (HOT_WEIGHT, self._means + self._slack), (WARM_WEIGHT, WARM), (FULL_WEIGHT, NEARLY_FULL)
+        bends = (
+            (HOT_WEIGHT, self._means + self._slack),
+            (WARM_WEIGHT, np.maximum(WARM, self._means + self._slack / 2)),
+            (FULL_WEIGHT, NEARLY_FULL),
+        )
         hot = sum(weight * (np.maximum(shares - bend, 0) ** 2).sum(axis=0) for weight, bend in bends)
         found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
         return found * self.usable[nodes]
@@ -170,6 +174,10 @@ class MeasuredLoad(NodeLoadModel):
 
 def describe_cost(slack: float) -> str:
     """Return the formula of `MeasuredLoad.measure`."""
-    bends = (HOT_WEIGHT, f"mean - {slack:g}"), (WARM_WEIGHT, WARM), (FULL_WEIGHT, NEARLY_FULL)
+    bends = (
+        (HOT_WEIGHT, f"mean - {slack:g}"),
+        (WARM_WEIGHT, f"max({WARM}, mean + {slack / 2:g})"),
+        (FULL_WEIGHT, NEARLY_FULL),
+    )
     hot = " + ".join(f"{weight:g} x max(0, share - {bend})^2" for weight, bend in bends)
     return f"max(0, 1 - {slack:g} - fill / mean)^2 + sum over cpu and memory of ({hot})"

@@ -117,6 +117,7 @@ from swarmlab.plugin.search_state import LocalSearchState
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
+from swarmlab.plugin.tied_tasks import TiedTasks
 from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView
 from swarmlab.process.function_process import FunctionProcess
@@ -178,6 +179,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "TaskState",
     "TaskView",
     "Texts",
+    "TiedTasks",
     "Trigger",
     "UnknownPlugin",
     "UnmovedService",

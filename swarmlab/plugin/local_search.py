@@ -343,7 +343,12 @@ class LocalSearch:
         prices = state.price_arrivals(nodes, group)
         nodes = nodes[prices <= prices.min(initial=np.finfo(float).max)]
         count = min(most, 1 + len(nodes) // 10)
-        if followers := self._followers.get(group):
+        if followers := self._followers.get(group):  # Each task brings its share of them.
+            brought = state.need[:, followers] @ np.ceil(
+                (state.wanted - state.placed[:-1])[followers] / state.wanted[group]
+            )
+            used = state.used + state.need[:, [group]] + np.outer(brought, state.counts[:, group] + 1)
+            shares = (used / np.maximum(state.free, 0.5)).max(axis=0)
             shares -= (state.limit[:, followers] > 0).sum(axis=1)
         elif self._is_picky[group]:  # It stays on the nodes that are closed to its opponents already.
             own = nodes[(state.counts[nodes, group] > 0) & (shares[nodes] <= 1)]

@@ -404,7 +404,8 @@ class LocalSearchState:
             if rule.tier is not None:
                 costs[rule.tier] += rule.weight * self.rules.measure(at, added).sum(axis=1)
             elif added is not None:
-                is_broken |= (self.rules.measure(at, added) > self.rules.measure(at, None)).any(axis=1)
+                rises = self.rules.measure(at, added) - self.rules.measure(at, None)
+                is_broken |= rises.sum(axis=1) > 0 if rule.form == "together" else (rises > 0).any(axis=1)
         missing = self.wanted - counts.sum(axis=1)
         unplaced = [missing[:, self.priorities == each].sum(axis=1) for each in self.levels]
         return np.where(is_broken, np.inf, np.round([*unplaced, *costs.values()], DIGITS - 1)).T

@@ -9,7 +9,7 @@ from swarmlab.plugin.search_state import LocalSearchState
 
 
 class TiedTasks:
-    """Finds the sets in the present placement of a search. A set has the cell of each of its tasks, ascending."""
+    """Finds the sets in the placement of a search. A set has the cells of its tasks, ascending. Provisional."""
 
     def __init__(self, state: LocalSearchState) -> None:
         self._state, rules = state, state.problem.rules

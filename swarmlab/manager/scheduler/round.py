@@ -55,6 +55,7 @@ from swarmlab.plugin import (
     Placement,
     Proof,
     Refusals,
+    Reservation,
     Strategy,
     StrategyPlan,
     split_device_request,
@@ -133,11 +134,37 @@ class SchedulingRound:
         if backlog and shortcuts:
             backlog.add(unassigned, self._snapshot)
             offers = backlog.offer(shortcuts, lambda: self._view.table)
+        leaving = [*self._find_leaving()] if self._view.replaced_tasks else []
+        self._count_leaving(leaving, 1)
         # The reasons are those after all placements.
         for unplaced in [unplaced for batches in offers for unplaced in self._place(batches, pending_tasks)]:
             self._give_reason(unplaced, pending_tasks)
+        self._count_leaving(leaving, -1)
         for task in moving:
             self._move(task)
+
+    def _find_leaving(self) -> Iterator[tuple[Group, int]]:
+        """Yield the group and the node of each task that a rule may count, and whose move has no node yet.
+
+        It still counts for other tasks. If one of them took its place in a limit, the move would be dropped, and the
+        limit exceeded.
+        """
+        view, stored, hooks = self._view, self._snapshot.task, self._host.hooks
+        for old, new in ((stored(old), stored(new)) for old, new in view.replaced_tasks.items()):
+            if not (old and new) or new.node_id or MOVE_TO not in new.annotations.labels:
+                continue
+            group = to_group(f"leaving:{old.id}", old, self._snapshot.service(old.service_id), 1)
+            is_counted = hooks.limits or hooks.filters or any(each.term.avoid for each in view.binding_terms(group))
+            if (
+                is_counted
+                and view.pod_preferences(group) is None
+                and (place := view.nodes.index(old.node_id)) is not None
+            ):
+                yield view.register_group(replace(group, reservation=Reservation(), host_ports=())), place
+
+    def _count_leaving(self, leaving: Iterable[tuple[Group, int]], count: int) -> None:
+        for group, place in leaving:
+            self._view = self._view.after(Placement(group.id, np.array([place]), np.array([count])))
 
     @property
     def changes(self) -> api.Changes:

@@ -191,11 +191,12 @@ class RandomFeatures:
         self.wait_until_converged()
         updating = set()
         for name in self.apps:
-            # The rebalancer leaves a service alone while it lacks tasks or is being updated.
+            # The rebalancer leaves a service alone while it is being updated, or if it lacks tasks and stops first.
             status = find_service(self.cluster.view, name).update_status
             if status and status.state == api.UpdateState.UPDATING:
                 updating.add(name)
-            if name in updating or sum(self.cluster.counts(name)) < self.services[name]["replicas"]:
+            lacks_tasks = sum(self.cluster.counts(name)) < self.services[name]["replicas"]
+            if name in updating or (lacks_tasks and self.entries[name]["update"].order == "stop-first"):
                 self.services[name]["is_fixed"] = True
         judge = ProgressJudge(self.nodes, self.services, self.goal and self.compute_cost, self.strategy == "rebalance")
         # An outage can part tied tasks, and `zone` allows more tasks in each zone while one is down.

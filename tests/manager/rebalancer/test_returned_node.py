@@ -69,6 +69,13 @@ def test_a_move_within_a_full_zone_is_allowed(strategy, labels):
     assert (restart(cluster, "a2"), cluster.counts("web")) == (1, [1, 1, 1, 3])
 
 
+@BOTH
+def test_a_waiting_task_does_not_take_the_quota_of_one_that_moves(strategy):
+    cluster = start("a1 a2 a3", strategy)
+    cluster.deploy("web", replicas=8, labels={"team": "a"})
+    assert (restart(cluster, "a2"), cluster.counts("web")) == (2, [2, 2, 2])
+
+
 def test_a_spent_quota_does_not_prevent_a_repair():
     cluster = start()
     cluster.deploy("web", replicas=6, labels={"team": "a"})
