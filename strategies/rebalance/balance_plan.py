@@ -18,6 +18,7 @@ from swarmlab.plugin import (
     ServiceId,
     ServiceView,
     UnmovedService,
+    format_term,
 )
 
 from .balance_search import BalanceSearch
@@ -113,8 +114,8 @@ class BalancePlan:
     def _relieve_by_usage(self, load: MeasuredLoad, branch: ClusterView) -> ClusterView:
         """Return the branch after the moves that lower the cost by measured usage."""
         price = self._move_price
-        is_open = load.highest_excess > price / 2 or self._is_uneven(branch)
-        for is_exact in (False, True) if is_open and (plans := self._movable_plans(branch)) else ():
+        sources = load.usable if self._is_uneven(branch) else load.find_sources(price / 2)
+        for is_exact in (False, True) if sources.any() and (plans := self._movable_plans(branch, sources)) else ():
             search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
             search.relieve(price, MOVE_PRICE if self._rules.stop else price)
             if not search.is_refused:
@@ -205,6 +206,7 @@ class BalancePlan:
     def _why_staying(self, service: ServiceView, node: int, better: Flags) -> str:
         nodes = self._view.nodes
         refusals = [each for each in self._result.refusals(self._group_of(service.id)) if each.mask[better].any()]
+        refusals = [each for each in refusals if each.kind != "partner"]
         if refusals and np.any([each.mask for each in refusals], axis=0)[better].all():
             return f"no emptier node takes it: {'; '.join(shortage(each, better, nodes) for each in refusals)}"
         return self._restored.why_staying(service, nodes.ids[node])
@@ -237,7 +239,7 @@ class BalancePlan:
         load, before = self._load_of(branch), self._load_of(levelled).excess
         plans = [self._plan_of(service, branch) for service in services] if before > NOTHING else []
         plans = [plan for plan in plans if plan.settles and not plan.tiers.any() and plan.start[nodes].sum() == 1]
-        plans = [plan for plan in plans if plan.may_leave(int(plan.start.argmax()), 1)]
+        plans = [plan for plan in plans if not plan.count_staying(int(plan.start.argmax()))]
         if not plans:
             return None
         earlier, even = {plan: plan.numbers for plan in plans}, self._load_of(branch, has_slack=False)
@@ -315,8 +317,14 @@ class BalancePlan:
         rules, width = self._rules, int(self._open.sum())
         return max(self._least_gain, rules.stop * rules.price / max(1, self._running) * width / rules.overall)
 
-    def _movable_plans(self, branch: ClusterView) -> list[ServicePlan]:
-        plans = (self._plan_of(service, branch) for service in self._in_play if not self._is_depended_pod(service))
+    def _movable_plans(self, branch: ClusterView, sources: Flags | None = None) -> list[ServicePlan]:
+        """Return the plans that a search may change. With `sources`, services without a task there need none."""
+        services = [service for service in self._in_play if not self._is_depended_pod(service)]
+        if sources is not None:
+            services = [
+                one for one in services if one.id in self._plans or branch.nodes.tasks_of(one.id)[sources].any()
+            ]
+        plans = (self._plan_of(service, branch) for service in services)
         return [plan for plan in plans if plan.settles]
 
     def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
@@ -401,11 +409,13 @@ class BalancePlan:
         ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory, self._measured)
         for plan in list(self._plans.values()):
             if plan.has_moves:
-                moves = list(plan.moves())
+                moves, terms = list(plan.moves()), self._view.terms(plan.service.id)
+                ties = (term for term in terms if term.hard and term.is_about_tasks and not term.avoid)
+                tie = "".join(f"; it keeps {format_term(term)}" for term in ties)
                 for (task, source, target), reason in zip(
                     moves, reasons.of(plan, [each[1:] for each in moves]), strict=True
                 ):
-                    yield plan, source, target, Move(task.id, ids[target], reason)
+                    yield plan, source, target, Move(task.id, ids[target], reason + tie)
 
 
 def _is_level(view: ClusterView, group: Group) -> bool:

@@ -148,8 +148,10 @@ class BalanceSearch:
         """Check what costs too much for all candidates: the rules for each task, and the exact skew."""
         for number, (at, old, new) in enumerate(moves):
             plan, held = self._plans[at], state.counts.item(old, at) - moves[:number].count((at, old, new))
-            if not plan.may_leave(old, held):
-                state.floor[old, at] = held
+            if held <= plan.count_staying(old):
+                # Where one task must stay, others often must, too. Each refusal would cost a step.
+                for other in state.counts[old, :-1].nonzero()[0].tolist():
+                    state.floor[old, other] = max(state.floor[old, other], self._plans[other].count_staying(old))
                 return False
             if not (plan.is_flat or plan.skew.changes(state.counts[:, at].astype(np.int64), old)[1][new]):
                 return False

@@ -196,10 +196,10 @@ class ServicePlan:
         """Whether all tasks have a node and a slot of their own, and may move."""
         return not (self.tasks.pending or self.tasks.doubled or self.forbidden)
 
-    def may_leave(self, node: int, number: int) -> bool:
-        """Return whether a task may leave the node if the plan has `number` there."""
-        leaving = self.start.item(node) - number + 1
-        return leaving <= 0 or leaving <= len(self.tasks.movable(self._state.nodes.ids[node]))
+    def count_staying(self, node: int) -> int:
+        """Return how many of the tasks that the node has at the start may not leave it."""
+        tasks: int = self.start.item(node)
+        return tasks and tasks - len(self.tasks.movable(self._state.nodes.ids[node]))
 
     def forbid(self, why: str) -> None:
         """Leave all tasks where they are if there is a reason: `why`, or a task that is being replaced."""
@@ -249,10 +249,11 @@ class ServicePlan:
 
     def is_gain(self, numbers: Ints, steps: Iterable[tuple[int, int]]) -> bool:
         """Return whether moves to one node make the service more level by enough, and the node is no small one."""
-        gain, numbers = 0.0, numbers.copy()
+        change, numbers = 0, numbers.copy()
         for source, target in steps:
-            gain -= self.change(numbers, source, target) * self.weight(1)
+            change += self.change(numbers, source, target)
             numbers[[source, target]] += -1, 1
+        gain = -change * self.weight(1)
         return gain > 0 and gain >= self._least_gain and not any(each[target] for each in self._reserves.values())
 
     def count_fewest_moves(self) -> int:
@@ -291,12 +292,12 @@ class ServicePlan:
 
     def _balance(self, distribution: ServiceDistribution) -> Ints:
         """Return the balanced numbers. No more tasks leave a node than may move."""
-        low, ids = distribution.low, self._state.nodes.ids
+        low = distribution.low
         while True:
             numbers = self._drop_low_gains(self.start, self._solve(distribution))
             has_raised_low = False
             for at in np.flatnonzero(numbers < self.start).tolist():
-                staying = int(self.start[at]) - len(self.tasks.movable(ids[at]))
+                staying = self.count_staying(at)
                 if staying > numbers[at]:
                     low[at] = self._distribution.low[at] = staying
                     has_raised_low = True
@@ -351,11 +352,9 @@ class ServicePlan:
         """Return why the service is not balanced in `final`, after all moves; empty if it is balanced."""
         if self._why:
             return self._why
-        nodes, refusals, suited = (
-            final.nodes,
-            final.refusals(self.group),
-            self.suited | (self.numbers > 0) & final.nodes.ready,
-        )
+        nodes, refusals = final.nodes, final.refusals(self.group)
+        lacks_partner = np.any([each.mask for each in refusals if each.kind == "partner"], axis=0)
+        suited = (self.suited & ~lacks_partner) | (nodes.ready & (self.numbers > 0))
         if self._skew_over(suited).widest_gap(self.numbers) <= 1:
             return ""
         room, bounds = self._state_problem(final).find_bounds()[1], self._find_bounds(final)

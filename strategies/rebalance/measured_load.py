@@ -13,6 +13,7 @@ from functools import cached_property
 import numpy as np
 
 from swarmlab.plugin import (
+    OVERLOADED,
     PERCENTILE,
     WINDOW,
     ClusterView,
@@ -130,6 +131,12 @@ class MeasuredLoad(NodeLoadModel):
     def shares(self, amounts: Floats) -> Floats:
         """Return the share of its CPU and of its memory that each node uses with these amounts."""
         return amounts[:2] / self._total
+
+    def find_sources(self, least: float) -> Flags:
+        """Return the nodes that cost more than `least`; or all, since a cold or overloaded one may need any task."""
+        costly: Flags = self._excess > least
+        is_urgent = (self.heights(self.amounts) < -self._slack) | (self.shares(self.amounts) > OVERLOADED).any(axis=0)
+        return self.usable if (costly & is_urgent).any() else costly
 
     def heights(self, amounts: Floats) -> Floats:
         fill: Floats = ((amounts - self._idle) / self._fair).max(axis=0)

@@ -43,7 +43,11 @@ class MeasuredSearch(BalanceSearch):
         self, plans: Sequence[ServicePlan], branch: ClusterView, load: MeasuredLoad, *, is_exact: bool
     ) -> None:
         super().__init__(plans, branch, None, is_exact=is_exact)
-        self._load, self._is_giving, self._ends_overload = load, branch.nodes.ready, False
+        self._load = load
+        #: The loads without the tasks of the problem, once that is split.
+        self._others = load.amounts
+        #: The nodes that tasks may leave, and whether they are the overloaded ones.
+        self._is_giving, self._ends_overload = branch.nodes.ready, False
         ratio = RATIO
         while len(groups := [*self._divide(ratio)]) * len(branch.nodes) > MOST_PAIRS and ratio < 1 / TINY:
             ratio **= 4
@@ -102,12 +106,8 @@ class MeasuredSearch(BalanceSearch):
     def _read_groups(self) -> tuple[Counts, Counts, Floats, Floats]:
         """Return the groups' tasks at the start and after the plans, their largest usage, and their loads."""
         room, shape = self._load.room, (len(self._numbers), len(self._groups))
-        home, counts, sizes, needs = (
-            np.zeros(shape, np.int32),
-            np.zeros(shape, np.int32),
-            np.zeros((2, shape[1])),
-            np.ones((3, shape[1])),
-        )
+        home, counts = np.zeros(shape, np.int32), np.zeros(shape, np.int32)
+        sizes, needs = np.zeros((2, shape[1])), np.ones((3, shape[1]))
         targets = {task.id: target for plan in self._plans if plan.has_moves for task, _, target in plan.moves()}
         staying = [plan.start.copy() for plan in self._plans]
         for at, (plan, by_node) in enumerate(self._groups):
@@ -140,13 +140,23 @@ class MeasuredSearch(BalanceSearch):
 def find_waking_move(load: MeasuredLoad, plans: Sequence[ServicePlan]) -> Move | None:
     """Return a move from an overloaded node to a sleeping one. The plan after its boot decides what goes there."""
     view, shares = load.room.view, load.shares(load.amounts)
+    by_service, ids = {plan.service.id: plan for plan in plans}, view.nodes.ids
     for source in np.flatnonzero((shares > OVERLOADED).any(axis=0) & load.usable).tolist():
-        for plan in plans:
-            scores = read_node_scores(view, plan.group) if plan.start[source] else None
-            for task in plan.tasks.movable(view.nodes.ids[source]) if plan.start[source] else ():
-                sizes = load.shares(load.need(plan.group, task)[:, None])
-                targets = view.move_targets(task) & view.nodes.asleep & (sizes <= OVERLOADED).all(axis=0)
-                targets &= True if scores is None else scores >= scores[source]
+        for plan in (plan for plan in plans if plan.start[source]):
+            owners = set(view.dependents.get(plan.service.id, ()))
+            tied = [
+                each for each, own in view.dependents.items() if owners.intersection(own) and each != plan.service.id
+            ]
+            movable = (by_service[each].tasks.movable(ids[source])[:1] for each in tied if each in by_service)
+            partners = [task for tasks in movable for task in tasks]
+            for task in plan.tasks.movable(ids[source]):
+                targets, amounts = view.move_targets(task) & view.nodes.asleep, load.need(plan.group, task)
+                if not targets.any() and tied and len(partners) == len(tied):
+                    fixed = [each.mask for each in view.refusals(plan.group) if each.kind == "node"]
+                    targets = view.nodes.asleep & ~np.any(fixed, axis=0)
+                    amounts += sum(load.need(plan.group, each) for each in partners)
+                sizes, scores = load.shares(amounts[:, None]), read_node_scores(view, plan.group)
+                targets &= (sizes <= OVERLOADED).all(axis=0) & (scores is None or scores >= scores[source])
                 if targets.any() and sizes[shares[:, source].argmax(), source] > TINY:
-                    return Move(task.id, view.nodes.ids[target := int(targets.argmax())], load.describe(source, target))
+                    return Move(task.id, ids[target := int(targets.argmax())], load.describe(source, target))
     return None

@@ -167,10 +167,8 @@ class RestoringPlan:
         places = {task.id: place for task in free if (place := nodes.index(task.node_id)) is not None}
         leaving = np.bincount([*places.values()], minlength=len(nodes))
         # The rules of pods must also hold while the old ones run.
-        left, rest = (
-            leaving > 0,
-            state if state.pod_preferences(group) else state.after(Placement.of(group.id, -leaving)),
-        )
+        rest = state if state.pod_preferences(group) else state.after(Placement.of(group.id, -leaving))
+        left = leaving > 0
         added = _spread(group, state, rest.move_capacity(group) * (open_ & ~left))
         moves = self._pair(free[: int(added.sum())], places, added, causes)
         after = state.after(Moves(moves=moves)) if moves else state

@@ -531,7 +531,7 @@ class RebalanceReport(Value, frozen=True, kw_only=True):
     #: "join", "return", "labels", "capacity", "drift", "schedule" or "manual".
     trigger: str
     strategy: str
-    #: "under way", "done", "stopped" by a pause or failure, or "dropped" after a change of the leader.
+    #: "under way", "done", "stopped" by a pause, a failure or the next plan, or "dropped" by a new leader.
     state: str
     moves: int
     moved: int

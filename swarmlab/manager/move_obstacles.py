@@ -116,7 +116,7 @@ class ObstacleCounter:
 
         state = load_state(view)
         waits = self._postponed_at is not None and elapsed - self._postponed_at <= state.settings.window
-        is_open = waits or any(plan.state == UNDER_WAY for plan in state.plans[-1:])
+        is_open = waits or any(plan.state == UNDER_WAY for plan in state.plans)
         wait = state.settings.return_wait
         delays = {"hours": state.settings.hours, "return-wait": format_duration(wait) if wait else ""}
         return replace(

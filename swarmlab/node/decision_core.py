@@ -28,6 +28,7 @@ from swarmlab.manager.moves import ORCHESTRATOR, PlanOutdated
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.scheduler.scheduler import QUEUE_TICK, fault_records
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.metrics.catalogue import CATALOGUE
@@ -153,7 +154,7 @@ class DecisionCore(ManagerWiring, ABC):
             settle=config.settle,
             on_plan=self.recorder.on_moves_planned,
             mover=config.mover,
-            read_failures=lambda: self._scheduler.failure_history,
+            read_failures=lambda: self.failure_history,
         )
         self._manual_plans = ManualPlans(host, self._rebalancer)
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)
@@ -291,6 +292,11 @@ class DecisionCore(ManagerWiring, ABC):
         """Return the state of the rebalancer. Raises NotLeader if another manager leads."""
         self._require_lead()
         return self._manual_plans.status(self._clock())
+
+    @property
+    def failure_history(self) -> FailureHistory:
+        """Recent failures of tasks and losses of nodes, as the scheduler has counted them."""
+        return self._scheduler.failure_history
 
     def explain_standstill(self) -> tuple[str, ...]:
         """Return why nodes stay empty or overloaded, and why tasks wait that a move would free."""

@@ -7,6 +7,7 @@ from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.manager.rebalancer.vetted_plan import PlanScope
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
 from swarmlab.store import Snapshot
 
@@ -34,16 +35,19 @@ class WaitingMoves(api.Value, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
 
 
-def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingMoves:
+def find_waiting_moves(
+    view: Snapshot, host: Host, now: api.Instant, history: FailureHistory | None = None
+) -> WaitingMoves:
     """Return the moves that `swarmlab rebalance apply` would make now; none if it would be refused.
 
-    If the rebalancer moves tasks by itself, only services with the policy "plan" wait. Everything follows from the
-    store, so each manager finds the same, and the check indexes of plans that users have seen stay valid.
+    If the rebalancer moves tasks by itself, only services with the policy "plan" wait. The rebalancer takes no
+    part, so any manager can answer, and the check indexes of plans that users have seen stay valid.
 
     Args:
         view: The cluster.
         host: A clone of the manager's, which nothing else uses meanwhile.
         now: Present time.
+        history: The recent failures of tasks, which only the leader has.
     """
     state, cluster = load_state(view), view.cluster()
     if state.blocking_reason or any(plan.state == UNDER_WAY for plan in state.plans[-1:]):
@@ -61,7 +65,7 @@ def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingM
         proposers = host.registry.find_proposers()
     except api.PluginError:
         return WaitingMoves()  # Moves would undo the work of the strategy that places tasks.
-    context = VettingContext(view, state, Trigger("manual"), state.suspects, now)
+    context = VettingContext(view, state, Trigger("manual"), state.suspects, now, (), history or FailureHistory())
     plan = plan_moves(context, host, proposers, PlanScope(tuple(sorted(service.id for service in services))))
     if plan.faults:
         raise plan.faults[0]

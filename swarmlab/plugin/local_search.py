@@ -12,7 +12,6 @@ AAAI 1993). Each phase is a generator that yields after a step, so a caller can 
 **The budget** counts steps, and a step with many candidates counts as several. No clock takes part.
 """
 
-import heapq
 import math
 from collections.abc import Callable, Generator, Iterator, Sequence
 from itertools import combinations_with_replacement, islice
@@ -141,20 +140,23 @@ class LocalSearch:
             prices[refused.get(cells, [])] = np.inf
             return float(prices.min()), int(prices.argmin())
 
-        for _ in range(IDLE):
-            # A set is priced again when its turn comes, since each move changes the prices of the others.
-            heap = sorted((-math.inf, cells) for cells in islice(sets, SETS))
-            while heap and self.steps > 0:
-                price, target = find_best(cells := heapq.heappop(heap)[1])
-                moves = [(cell % state.width, cell // state.width, target) for cell in cells]
-                if price < 0 and heap and price > heap[0][0]:
-                    heapq.heappush(heap, (price, cells))
-                elif price < 0 and accepts and not accepts(moves):
-                    refused.setdefault(cells, []).append(target)
-                    heapq.heappush(heap, (price, cells))
-                elif price < 0:
-                    state.remove(np.array(cells))
-                    state.add(np.array(cells) % state.width + target * state.width)
+        least = state.problem.price / 2 if heights else 0.0
+        for _ in range(0 if heights and self._is_even_enough() else IDLE):
+            gaining = []
+            for cells in islice(sets, SETS if self.steps > 0 else 0):
+                if (price := find_best(cells)[0]) < -least:
+                    gaining.append((price, cells))
+                yield
+            for first, cells in sorted(gaining):
+                # Earlier moves change the price. A set that has lost most of its gain waits for the next turn.
+                while (best := find_best(cells))[0] < (-least if state.cells is before else first / 2):
+                    if not accepts or accepts([(cell % state.width, cell // state.width, best[1]) for cell in cells]):
+                        state.remove(np.array(cells))
+                        state.add(np.array(cells) % state.width + best[1] * state.width)
+                        break
+                    refused.setdefault(cells, []).append(best[1])
+                    if self.steps <= 0:
+                        break
                 yield
             if state.cells is not before:
                 return True
@@ -174,7 +176,7 @@ class LocalSearch:
             # A swap restarts two running tasks, so moves come first.
             only_moves = is_running and idle in (0, 2)
             listed = self._list_swaps(state.nodes, MOST if idle else size, only_moves)
-            if is_large and heights and state.node_costs().max() <= 4 * state.problem.price:
+            if heights and self._is_even_enough():
                 break
             if listed is None and heights and not idle:
                 swaps = self._pair_extremes(heights(state.load), rng)
@@ -199,6 +201,10 @@ class LocalSearch:
             state.swap(swaps)
             idle = 0 if len(swaps.source) else idle
             yield
+
+    def _is_even_enough(self) -> bool:
+        state = self.state
+        return len(state.nodes) > self.LARGE and bool(state.node_costs().max() <= 4 * state.problem.price)
 
     def anneal(self, steps: float) -> Iterator[None]:
         """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""

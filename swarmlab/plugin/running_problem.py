@@ -1,7 +1,7 @@
 """Where running tasks may go, for searches and levelling. `ClusterView.move_targets` is the form for one task.
 
 Both are computed on the cluster without the tasks that move, since a move adds no task to a zone or a quota. A filter
-of a plugin may depend on anything, so a problem can allow too much. `after_changes` checks a result with all rules.
+of a plugin may depend on anything, so a problem can allow too much. `after_changes` checks a result for that.
 """
 
 from collections.abc import Iterator, Sequence
@@ -40,7 +40,7 @@ class RunningProblem(SearchProblem):
         problem.add_hard_rules(rest, is_running=True)
         for at, group in enumerate(groups):
             if keeps_tiers and gaps[at]:
-                problem.frozen[at] = gaps[at] == _PODS and group.service in view.depended_services
+                problem.frozen[at] = view.pod_preferences(group) is not None and group.service in view.depended_services
                 if (tiers := cls.find_tiers(view, group)).any():
                     tasks = np.bincount(tiers, held[:, at]).astype(np.int64)
                     problem.rules.append(DomainRule("over", tiers, [], [at], 1, -tasks))
@@ -55,7 +55,7 @@ class RunningProblem(SearchProblem):
 
     @staticmethod
     def after_changes(view: ClusterView, changes: Sequence[tuple[Group, Ints]]) -> ClusterView | None:
-        """Return the branch with so many more or fewer tasks on each node; None if that breaks a rule."""
+        """Return the branch with so many more or fewer tasks on each node; None if the host refuses that."""
         branch, waiting = view, []
         for group, change in changes:
             if (change > _find_present_room(branch, group)).any():
@@ -68,8 +68,10 @@ class RunningProblem(SearchProblem):
                     return None
             elif before.why_infeasible(Plan((Placement.of(group.id, arrivals),))):
                 return None
-        is_depended = any(group.service in view.dependents for group, _ in changes)
-        return None if is_depended and (broken := _count_broken(branch)) and broken > _count_broken(view) else branch
+        # Of the terms of other services, a problem lacks only those with choices.
+        owners = (owner for group, _ in changes for owner in view.dependents.get(group.service, ()))
+        has_choices = any(term.otherwise for owner in owners for term in view.terms(owner))
+        return None if has_choices and _count_broken(branch) > _count_broken(view) else branch
 
     def add_resources(self, need: Floats, free: Floats) -> None:
         """Add rows to `need` and `free`. The tasks fit where they are."""

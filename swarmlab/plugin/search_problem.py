@@ -159,7 +159,7 @@ class SearchProblem:
         for at, group in enumerate((*self.groups, *map(view.group_of, sorted(outside)))):
             for each in view.binding_terms(group):
                 term = each.term
-                if not term.hard or not (not is_running if each.choices else term.is_about_tasks):
+                if not term.hard or not (each.choices or term.is_about_tasks) or (each.choices and is_running):
                     continue
                 if is_running and not term.avoid:
                     yield from [self._to_tie(view.nodes, each, members)] if each.owner == group.service else ()

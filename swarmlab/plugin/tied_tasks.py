@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 
+import numpy as np
+
 from swarmlab.plugin.decisions import Floats
 from swarmlab.plugin.search_state import LocalSearchState
 
@@ -23,7 +25,8 @@ class TiedTasks:
             tuple(at for at in ties if (wide or rules[at].domains is None) and (weighted or rules[at].tier is None))
             for wide, weighted in product((True, False), repeat=2)
         )
-        #: For each choice of rules, all of them first: {group: its rules}.
+        choices = dict.fromkeys(sorted(choices, key=len, reverse=True))
+        #: For each choice of rules, from all of them to the hard ones on nodes: {group: its rules}.
         self._choices = [dict[int, list[int]]() for _ in choices]
         for by_group, choice in zip(self._choices, choices, strict=True):
             for at in choice:
@@ -31,16 +34,30 @@ class TiedTasks:
                     by_group.setdefault(group, []).append(at)
 
     def list_sets(self, heights: Floats) -> Iterator[tuple[int, ...]]:
-        """Yield each set of several tasks once: those of the highest nodes first, and there of the fullest cells."""
+        """Yield each set once. High nodes come first and most often, each with its fullest cells first."""
         state, seen, tied = self._state, set[tuple[int, ...]](), sorted(self._choices[0])
         nodes, columns = (state.counts[:, tied] > state.floor[:, tied]).nonzero()
-        cells = [(node, tied[column]) for node, column in zip(nodes.tolist(), columns.tolist(), strict=True)]
-        for cell in sorted(cells, key=lambda cell: (-heights.item(cell[0]), -state.counts.item(cell))):
-            for ties, has_partners in product(self._choices, (True, False)):
-                found = self._complete(cell, ties, has_partners)
+        groups = np.array(tied, np.int64)[columns]
+        groups = groups[np.lexsort((-state.counts[nodes, groups], nodes))]
+        turns, ranks = np.arange(len(nodes)) - nodes.searchsorted(nodes), (-heights).argsort(kind="stable").argsort()
+        for at in (ranks[nodes] + turns * (1 + len(ranks) // 10)).argsort(kind="stable").tolist():
+            cell = nodes.item(at), groups.item(at)
+            near = (self._complete(cell, *each) for each in product(self._choices, (True, False)))
+            for found in (*near, *self._list_with_idle_partners(*cell)):
                 if len(found) > 1 and found not in seen:
                     seen.add(found)
                     yield found
+
+    def _list_with_idle_partners(self, node: int, group: int) -> Iterator[tuple[int, ...]]:
+        """Yield the task with partners from nodes where none needs them; and without each, whose node it may go to."""
+        state, partners = self._state, set[int]()
+        for rule in (state.problem.rules[at] for at in self._choices[-1].get(group, ())):
+            if group in rule.bound and state.counts.item(node, group) > 1:
+                is_free = state.counts[:, rule.counted] > state.floor[:, rule.counted]
+                idle = np.argwhere(is_free & ~state.counts[:, rule.bound].any(axis=1, keepdims=True))
+                partners.update(other * state.width + rule.counted[at] for other, at in idle[:1].tolist())
+        for staying in (-1, *sorted(partners)):
+            yield tuple(sorted({node * state.width + group, *partners} - {staying}))
 
     def _complete(
         self, first: tuple[int, int], ties: Mapping[int, Sequence[int]], has_partners: bool

@@ -68,7 +68,7 @@ def page_source(
         strategy=strategy,
         details=details,
         forecast=lab_service.forecast,
-        waiting_moves=partial(lab_service.compute, find_waiting_moves),
+        waiting_moves=lambda: lab_service.compute(partial(find_waiting_moves, history=core.failure_history)),
         shadows=lab_service.shadowing.strategies,
         frames=lambda: lab_service.record(False),
     )

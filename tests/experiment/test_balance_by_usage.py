@@ -79,3 +79,14 @@ def test_overload_wakes_as_many_machines_as_it_needs(run, strategy, plugins):
         usage=[f"{at},{name},{cpus}," for at, cpus in (("0", 0.1), ("5m", 0.1), ("1h", 3)) for name in "xy"],
     )
     assert (outcome(result), result.series["nodes_used"][-1]) == ((1, 0), 2)
+
+
+def test_tied_tasks_wake_a_machine(run):
+    rows = "{2},1,db{0},{1}", "{2},1,web{0},{1}|swarmlab.affinity.db=service==db{0}"
+    result = run(
+        plugins=["sleep"],
+        machines=[f"{name},4,8GiB,boot_time=2m" for name in "abc"],
+        tasks=[row.format(app, SINGLE, at) for app, at in (("x", "0"), ("y", "10m")) for row in rows],
+        usage=["0,webx,3,", "0,weby,3,"],
+    )
+    assert outcome(result) == (2, 0)

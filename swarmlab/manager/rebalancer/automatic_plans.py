@@ -29,11 +29,11 @@ from swarmlab.manager.rebalancer.state import RebalancerState
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.plugin import Move, PluginError, Trigger
+from swarmlab.plugin import PluginError, Trigger
 
 #: Time between two requests for samples of the usage.
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)
-#: A new leader has no samples of the workers. Moves that depend on usage wait so long for them.
+#: A new leader has no samples of the workers. Plans that read the usage wait so long for them.
 FIRST_SAMPLES = api.Duration(45 * api.SECOND)
 
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
@@ -74,8 +74,8 @@ class AutomaticPlans:
         self.repeats_plans = True
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
         self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
-        #: The refused moves of the last plan; and the targets of its moves, also of those that wait for a boot.
-        self._refused: Sequence[Move] = ()
+        #: The last plan; and the targets of its moves, also of those that wait for a boot.
+        self._last_plan: VettedPlan | None = None
         self.awaited_nodes: frozenset[api.NodeId] = frozenset()
         #: When this leader has samples of the tasks that ran before its term.
         self._sampled_at = api.Instant(0)
@@ -165,6 +165,8 @@ class AutomaticPlans:
         """Plan again if the earlier state may have held back a move."""
         state = self._term.state
         self._triggers.arrivals.settings = state.settings
+        if state.blocking_reason or self._term.mode != AUTO:
+            self.awaited_nodes = frozenset()
         is_resumed = bool(before.blocking_reason) and not state.blocking_reason
         if is_resumed and before.halted:
             self._oscillation = OscillationDetector()
@@ -195,13 +197,11 @@ class AutomaticPlans:
         self._timing.planned_at = now
 
     def set_plan_aside(self, now: api.Instant, *, is_awaited: bool) -> Iterator[Effect]:
-        """Let the plan under way make way for the next one, if it only waits. `is_awaited`: others have one, too."""
-        has_trigger, needs_replan = (
-            self._term.is_automatic and self._triggers.has_pending,
-            self._timing.needs_replan or is_awaited,
-        )
+        """Let the plan under way make way for the next one, if it only waits. `is_awaited`: a plan for room is due."""
         return self._term.executor.set_aside(
-            self._term.context(now), has_trigger=has_trigger, needs_replan=needs_replan
+            self._term.context(now),
+            has_trigger=self._term.is_automatic and self._triggers.has_pending,
+            needs_replan=self._timing.needs_replan or is_awaited,
         )
 
     def explain_standstill(self, now: api.Instant) -> tuple[str, ...]:
@@ -217,7 +217,7 @@ class AutomaticPlans:
             return ()
         context = term.context(now)
         view = create_view(context, self._host, SlotRules(context))
-        return tuple(StandstillNotes(view, context, proposers, self._refused).write(reads_usage=self._reads_usage))
+        return tuple(StandstillNotes(view, context, proposers, self._last_plan).write(reads_usage=self._reads_usage))
 
     def on_plan_ended(self, execution: PlanExecution, now: api.Instant) -> Iterator[Effect]:
         """Request the next plan: more moves may be possible, and after a failure, other nodes or tasks may do."""
@@ -354,10 +354,8 @@ class AutomaticPlans:
         halted = "" if self._term.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self._term.mode != TRIAL
         wanted = (*plan.moves, *(move for move in plan.refused if move.why == ASLEEP))
-        self._refused, self.awaited_nodes = (
-            plan.refused,
-            frozenset(move.to for move in wanted if not halted and self._term.mode != TRIAL),
-        )
+        self._last_plan = plan
+        self.awaited_nodes = frozenset(move.to for move in wanted if self._term.mode != TRIAL)
         if (
             plan.moves
             or plan.refused

@@ -15,6 +15,7 @@ from swarmlab.manager.rebalancer.standstill import StandstillNotes
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.vetting import MoveVetting
+from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, Move, Moves, Strategy, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
 from swarmlab.store import Snapshot, apply
@@ -52,17 +53,13 @@ def plan_moves(
     kept = tuple(
         each for answer in answers for each in answer.kept if not scope.services or each.service in scope.services
     )
-    reads_usage, refused, standstill = host.usage_reads > reads, tuple(draft.refused.values()), list[str]()
-    # Regular plans would repeat these notes in the log.
-    if context.trigger.kind not in ("drift", "schedule", "repair") and not (context.trigger.waiting or scope.nodes):
-        notes = StandstillNotes(draft.view.after(Moves(moves=moves)), context, proposers, refused)
-        standstill += notes.write(reads_usage=reads_usage)
-    return VettedPlan(
+    reads_usage = host.usage_reads > reads
+    plan = VettedPlan(
         strategy=join_names(proposers),
         version=snapshot.version,
         moves=moves,
         kept=(*kept, *_find_unreplicated(scope, kept, snapshot, rules)),
-        refused=refused,
+        refused=tuple(draft.refused.values()),
         bound=first.bound if whole else 0,
         before=first.imbalance_before,
         after=first.imbalance_after if whole else _imbalance_after(first, moves, context, host, proposers[0]),
@@ -75,10 +72,14 @@ def plan_moves(
             *write_notes(moves, snapshot, rules, context.now),
             *write_shared_note(snapshot, rules),
             *write_usage_note(draft.view),
-            *standstill,
         ),
         reads_usage=reads_usage,
     )
+    # Regular plans would repeat these notes in the log.
+    if context.trigger.kind in ("drift", "schedule", "repair") or context.trigger.waiting or scope.nodes:
+        return plan
+    notes = StandstillNotes(draft.view.after(Moves(moves=moves)), context, proposers, plan)
+    return plan._replace(notes=(*plan.notes, *notes.write(reads_usage=reads_usage)))
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:
@@ -97,30 +98,39 @@ class _PlanDraft:
         self.moves: tuple[Move, ...] = ()
         self.accepted: list[Move] = []
         self.refused: dict[tuple[api.TaskId, api.NodeId], Move] = {}
+        #: Reunions that wait only for the pace of their services. Proposers get the cluster as if they were made.
+        self._postponed: list[Move] = []
         self.movable_at: list[api.Instant | None] = []
 
     def add_reunions(self) -> None:
         """Add moves that join the tasks again which an unfinished plan has parted: all of a set, or none."""
         tried: set[tuple[api.ServiceId, api.NodeId]] = set()
         while self._context.state.parted and len(tried) < MOST_REUNIONS:
-            view, moves, accepted = self.view.after(Moves(moves=self.moves)), self.moves, self.accepted
+            view, moves, accepted = self._after_moves(), self.moves, self.accepted
             parted = find_parted(view, self._context.state.parted)
             broken = next((each for each in parted if (each.service_id, each.node_id) not in tried), None)
             if broken is None:
                 return
             tried.add((broken.service_id, broken.node_id))
             for reunion in find_reunions(view, broken):
-                self._add(reunion, None)
+                refused = self._add(reunion, None)
                 if len(self.accepted) == len(accepted) + len(reunion):
                     break
                 self.moves, self.accepted = moves, accepted
+                if {move.why for move in refused if move.outcome == "later"} == {RESTING}:
+                    self._postponed += reunion
+                    break
+
+    def _after_moves(self) -> SchedulerView:
+        return self.view.after(Moves(moves=(*self.moves, *self._postponed)))
 
     def add_proposer(self, proposer: MoveProposer) -> Moves:
         """Add the moves of a proposer, and return its first answer."""
         context, host, earlier = self._context, self._host, self.accepted
         moved = {move.task: _MOVED_ALREADY for move in self.moves}
-        rules = ProposerRules(context, self.checks, {**self._excluded, **moved})
-        view = self.view.after(Moves(moves=self.moves)) if moved else self.view
+        resting = {move.task: RESTING for move in self._postponed}
+        rules = ProposerRules(context, self.checks, {**self._excluded, **moved, **resting})
+        view = self._after_moves() if moved or resting else self.view
         view.set_move_rules(rules, rules.find_targets)
         # The placement cannot undo moves that make room: the waiting tasks take that room.
         aims = {proposer.aim, host.strategy.aim}

@@ -89,6 +89,9 @@ _JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 #: An automatic plan waits at most so long for the `delay` or `monitor` of one service while others could move.
 LONG_WAIT = api.Duration(10 * api.SECOND)
 
+#: An automatic plan keeps tasks from their partners for less than this time, as far as their pace decides that.
+LONGEST_PARTING = api.Duration(10 * api.MINUTE)
+
 RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
 UNREADABLE_IMAGE = api.Reason(
     "volume",
@@ -214,6 +217,17 @@ class SlotRules(MoveRules):
             return None
         self._postpone(ends[-most])
         return RESTING
+
+    def check_parting(self, service_id: api.ServiceId, earlier: int) -> api.Reason | None:
+        """Return why a tied service makes no further move after so many in one plan; None if it may."""
+        service = self._snapshot.service(service_id)
+        if service is None or self._is_requested or not (most := move_parallelism(service, self._snapshot)):
+            return None
+        update = api.update_config(service.spec)
+        if earlier // most * max(update.delay, update.monitor or 0) < LONGEST_PARTING:
+            return None
+        text = "its delay or monitor could part tied tasks for {}; more parallelism or 'rebalance apply' moves it"
+        return api.Reason("policy", text, (format_duration(LONGEST_PARTING),))
 
     def _find_local_data(self, service: ServiceView) -> api.Reason | None:
         """Return the volume that keeps a task of the service on its node, whatever the order of the move."""

@@ -11,32 +11,37 @@ from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets, find_b
 from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.manager.rebalancer.notes import format_names
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.task_states import is_live, waits_for_room
 from swarmlab.plugin import WINDOW, Flags, Move, Moves, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
-from swarmlab.plugin.move_rules import ONLY_REPLICA
 from swarmlab.plugin.nodes import OVERLOADED
 
 #: Most nodes or waiting services that get a note of each kind, and most reasons in one note.
 MOST_NOTES = MOST_REASONS = 3
 #: Most moves that are tried for one note.
 MOST_TRIES = 50
+_ONLY_REPLICA = api.Reason("policy", "it has one replica; the label swarmlab.rebalance.allow=one-replica lets it move")
 _MAKE_ROOM = "the setting make-room=true allows such moves (in a simulation, --set rebalancer.make-room=true)"
 
 
 class StandstillNotes:
-    """Notes about the cluster `view`, which has the moves of a plan. `refused`: the moves that it lacks."""
+    """Notes about the cluster `view`, which has the moves of the last plan, if there is one."""
 
     def __init__(
         self,
         view: SchedulerView,
         context: VettingContext,
         proposers: Sequence[MoveProposer],
-        refused: Sequence[Move] = (),
+        plan: VettedPlan | None,
     ) -> None:
         self._view, self._context, self._proposers, self._checks = view, context, proposers, MoveChecks(context)
-        self._refused = {move.service: str(move.why) for move in refused}
+        refused, kept = (plan.refused, plan.kept) if plan else ((), ())
+        # Where one of some tied tasks is refused, a rule refuses the others. The last reason of a service counts.
+        by_rule_first = sorted(refused, key=lambda move: api.to_reason(move.why).code != "rule")
+        self._refused = {move.service: str(move.why) for move in by_rule_first}
+        self._kept = {each.service: each.reason for each in kept}
         self._planner = " and ".join(dict.fromkeys(each.name for each in proposers))
 
     def write(self, *, reads_usage: bool) -> Iterator[str]:
@@ -51,16 +56,25 @@ class StandstillNotes:
     def _write_empty(self) -> Iterator[str]:
         nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[str]]()
         crowded = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist()
-        for at in np.flatnonzero(nodes.ready & (guests == 0))[: MOST_NOTES * bool(crowded)].tolist():
+        empty = sorted(
+            np.flatnonzero(nodes.ready & (guests == 0) & bool(crowded)).tolist(), key=nodes.hostnames.__getitem__
+        )
+        for at in empty[:MOST_NOTES]:
             otherwise = f"{self._planner} finds no gain in the move; 'swarmlab strategy show' lists its parameters"
             moves = {move.service: move for move in reversed([*self._list_moves(crowded)])}
             why = self._join(
-                {move: self._find_reason(move, np.arange(len(nodes)) == at) or otherwise for move in moves.values()}
+                {
+                    move: self._find_reason(move, np.arange(len(nodes)) == at)
+                    or self._kept.get(move.service, otherwise)
+                    for move in moves.values()
+                }
             )
             found.setdefault(why, []).append(nodes.hostnames[at])
         yield from (
             f"{format_names(names)} stay{'s' * (len(names) == 1)} empty: {why}" for why, names in found.items() if why
         )
+        if any(found) and empty[MOST_NOTES:]:
+            yield f"further empty nodes: {format_names([*map(nodes.hostnames.__getitem__, empty[MOST_NOTES:])])}"
 
     def _write_overloaded(self, reads_usage: bool) -> Iterator[str]:
         view, nodes = self._view, self._view.nodes
@@ -125,7 +139,7 @@ class StandstillNotes:
 
     def _check_departure(self, move: Move) -> api.Reason | None:
         why = self._checks.check_departure(move)
-        return ONLY_REPLICA if why == LEAVES_GAP else why  # The other way out holds only for emptying a node.
+        return _ONLY_REPLICA if why == LEAVES_GAP else why
 
     def _find_targets(self, move: Move) -> Flags:
         room = find_room(self._view, move)
@@ -135,23 +149,32 @@ class StandstillNotes:
     def _find_reason(self, move: Move, wanted: Flags) -> str:
         """Return what keeps the task from all wanted nodes; empty if nothing does."""
         view, group, at = self._view, self._view.group_of(move.service), int(wanted.argmax())
-        refusals = [each for each in view.with_replaced(move.task).refusals(group) if each.mask[at]]
+        refusals = [
+            each for each in view.with_replaced(move.task).refusals(group) if each.mask[at] and each.kind != "unready"
+        ]
         if fixed := next((each for each in refusals if each.kind == "node" and each.mask[wanted].all()), None):
             return self._describe(fixed)
         if reason := self._check_departure(move) or self._refused.get(move.service):
             return str(reason)
         if not (targets := self._find_targets(move) & wanted).any():
-            broken = find_broken_rule(view, replace(move, to=view.nodes.ids[at]))
-            return (
-                self._describe(refusals[0])
-                if refusals
-                else str(broken or "the node is flapping; see the setting stable")
-            )
+            return self._explain_refusal(replace(move, to=view.nodes.ids[at]), refusals)
         parts = view.without_tasks([move.task]).score_parts(group)
         lower = [
             part.plugin for part in parts if part.values[targets].max() < part.values[view.nodes.index(move.source)]
         ]
-        return f"it prefers its node, by {lower[0]}" if lower else ""
+        return f"it prefers its node, by {lower[0]}; it may move without that plugin or term" if lower else ""
+
+    def _explain_refusal(self, move: Move, refusals: Sequence[Refusals]) -> str:
+        """Return why the target does not take the task by itself."""
+        if refusal := next((each for each in refusals if each.kind != "partner"), None):
+            return self._describe(refusal)
+        if move.to in self._context.flapping:
+            return "the node is flapping; see the setting stable"
+        if not refusals and (broken := find_broken_rule(self._view, move, may_part=True)):
+            return str(broken)
+        if refusals or find_broken_rule(self._view, move):
+            return "a term ties it to other tasks, and moving them together is not possible or gains nothing"
+        return "its term with 'else' prefers another node that has room"
 
     def _describe(self, refusal: Refusals) -> str:
         return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Sequence
-from functools import cache
+from functools import cache, cached_property
 from typing import NamedTuple
 
 import numpy as np
@@ -14,7 +14,7 @@ from swarmlab.manager.rebalancer.hard_rules import (
     find_breaking_targets,
     find_broken_rule,
     find_lack,
-    find_room,
+    find_parted,
     find_spoiling_moves,
     index_of,
     sort_together,
@@ -111,6 +111,10 @@ class MoveVetting:
                 if other is not None and not self._view.uses_more(other.task, move.task):
                     planned.add(other.task)
                     move, why = other, None
+            if move.service in self._view.dependents and move.task not in self._parted and not why:
+                why = self._checks.rules.check_parting(
+                    move.service, sum(each.service == move.service for each in waiting)
+                )
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
             is_docker = self._checks.rules.is_moved_by_docker(move.service)
             if is_docker and not why:
@@ -126,12 +130,18 @@ class MoveVetting:
                 done = done.after(Moves(moves=(move,))) if has_pods or is_docker else done
         return waiting, refused
 
+    @cached_property
+    def _parted(self) -> set[api.TaskId]:
+        """The tasks that lack their partners already."""
+        return {each.task_id for each in find_parted(self._view, self._context.state.parted)}
+
     def _wakes(self, move: Move) -> bool:
-        """Return whether the target sleeps, and the move waits for nothing but its boot."""
+        """Return whether the target sleeps, and the move waits for nothing but its boot and the task's partners."""
         view, at = self._view, index_of(self._view, move.to)
         if not view.nodes.asleep[at] or self._checks.check_departure(move):
             return False
-        return bool(find_room(view, move)[at])
+        refusals = view.with_replaced(move.task).refusals(self._group_of(move.service))
+        return all(each.kind in ("unready", "partner") for each in refusals if each.mask[at])
 
     def _find_excluded(self, done: SchedulerView, move: Move) -> set[api.NodeId]:
         """Return the nodes on which the task would break a term, a filter or a limit."""

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from swarmlab import api
@@ -37,7 +38,8 @@ def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host)
     gangs: dict[str, list[Group]] = {}
     for group in requested if host.hooks.gangs else ():
         if name := host.gang(group):
-            gangs.setdefault(name, units.setdefault((GANG, name), [])).append(group)
+            gangs.setdefault(name, []).append(group)
+    units |= {(GANG, name): groups for name, groups in gangs.items()}
     groups = view.order_tied(requested)
     if not units:
         return GangPlan(host.plan_groups(groups, view), {})
@@ -51,19 +53,25 @@ def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host)
         placed = _count_placed(parts)
         if behind := _find_dependent(gangs.values(), placed, attempts) - waiting.keys():
             groups, dropped = sorted(groups, key=lambda group: group.id in behind), {}
-        elif not (dropped := _find_unfitting(units, placed, view)):
+        elif not (dropped := _find_unfitting(units, parts, view)):
             return GangPlan((*parts, *_empty_plans(requested, waiting, host)), waiting)
 
 
 def _find_unfitting(
-    units: Mapping[tuple[str, str], Sequence[Group]], placed: Counter[str], view: SchedulerView
+    units: Mapping[tuple[str, str], Sequence[Group]], parts: Sequence[StrategyPlan], view: SchedulerView
 ) -> dict[tuple[str, str], str]:
     """Return {gang or job that the next plan leaves out: why}. A job without any placed task needs no further plan."""
+    placed = _count_placed(parts)
     sizes = {unit: sum(group.count for group in groups) for unit, groups in units.items()}
     found = {unit: sum(placed[group.id] for group in groups) for unit, groups in units.items()}
     if first := next((unit for unit in units if 0 < found[unit] < sizes[unit]), None):
-        room = {unit: sum(_count_room(group, groups, view) for group in groups) for unit, groups in units.items()}
-        room = {unit: count for unit, count in room.items() if found[unit] < sizes[unit]} | {first: found[first]}
+        short = {unit: groups for unit, groups in units.items() if found[unit] < sizes[unit]}
+        if first[0] == GANG:  # Or each waiting gang would need a plan of its own, to fail on the last free room.
+            ids = {group.id for groups in short.values() for group in groups}
+            placements = (each for part in parts for each in part.plan.placements)
+            view = view.after(Plan(tuple(takewhile(lambda each: each.group not in ids, placements))))
+        room = {unit: sum(_count_room(group, groups, view) for group in groups) for unit, groups in short.items()}
+        room[first] = found[first]
     else:
         room = {unit: count for unit, count in found.items() if unit[0] == GANG}
     return {unit: f"room for {count} of {sizes[unit]} tasks" for unit, count in room.items() if count < sizes[unit]}

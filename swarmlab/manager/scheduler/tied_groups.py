@@ -1,7 +1,7 @@
 """Places the groups of a batch as one if a hard term keeps them together, under any strategy.
 
-The *follower* has the term, and its *partners* are the groups that the term is about. Partners come first, and go only
-where their followers fit, too. The followers come right after them, so that no other group takes that room.
+The *follower* has the term, and its *partners* are the groups that the term is about. Partners come first, and enough
+of them go where their followers fit. These come right after them, so that no other group takes that room.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.scheduler import affinity, filters
 from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.plugin import ClusterView, Group, Ints, ResolvedTerm
+from swarmlab.plugin import ClusterView, Group, Ints, ResolvedTerm, level
 
 
 class FollowingGroup(NamedTuple):
@@ -24,7 +24,7 @@ class FollowingGroup(NamedTuple):
 
 
 def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list[FollowingGroup]]:
-    """Return {id of a partner: its followers}. Groups of different priorities are placed apart."""
+    """Return {id of a partner: its followers, and theirs on the same node}. All have its priority."""
     members: dict[api.ServiceId, list[Group]] = {}
     for group in groups:
         members.setdefault(group.service, []).append(group)
@@ -35,7 +35,18 @@ def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list
                 for partner in (one for aim in each.aims if aim != group.service for one in members.get(aim, ())):
                     if partner.priority == group.priority:
                         found.setdefault(partner.id, []).append(FollowingGroup(group, each))
-    return found
+    return {partner: _with_chains(partner, found) for partner in found}
+
+
+def _with_chains(partner: str, followers: Mapping[str, Sequence[FollowingGroup]]) -> list[FollowingGroup]:
+    chain = list(followers[partner])
+    seen = {partner, *(each.group.id for each in chain)}
+    for group, resolved in chain:
+        for each in followers.get(group.id, ()):
+            if each.group.id not in seen and resolved.term.domain == each.term.term.domain == "node.id":
+                seen.add(each.group.id)
+                chain.append(each)  # The loop goes on with it.
+    return chain
 
 
 def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[FollowingGroup]]) -> list[Group]:
@@ -59,18 +70,27 @@ def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[Followin
 def leave_room(
     room: Ints, partner: Group, followers: Sequence[FollowingGroup], view: ClusterView, table: BranchNodeTable
 ) -> Ints:
-    """Return the partner's `room` if each task brings its share of the followers."""
-    shared, joint = room, partner.reservation
+    """Return the partner's `room` if each task brings its share of the followers.
+
+    Nodes without such room keep some, for those of its tasks that the followers can do without.
+    """
+    shared, joint, needed, places = room, partner.reservation, 1, room.nonzero()[0]
+    beside = table.with_tasks(partner, places, np.ones(len(places), np.int64))
     for group, resolved in followers:
         fits, share = view.node_capacity(group), -(-group.count // partner.count)
         for other in view.binding_terms(group):
             is_binding = other.term.hard and not other.choices and (other.term.avoid or other.owner == group.service)
             if is_binding and other != resolved and (mask := affinity.placement_mask(other, group, table)).any():
                 fits = fits * mask
+        if resolved.term.domain == "node.id":
+            fits = np.minimum(fits, filters.resource_capacity(group, beside))
         domains = affinity.tasks_per_domain((), resolved.term, table)[1]
         fits = np.bincount(domains, fits).astype(np.int64)[domains]
         shared = np.where(fits < group.count, np.minimum(shared, fits // share), shared)
+        needed = max(needed, -(-group.count // int(fits[shared > 0].min(initial=group.count))))
         if resolved.term.domain == "node.id":
             cpu, memory = share * group.reservation.nano_cpus, share * group.reservation.memory_bytes
             joint = replace(joint, nano_cpus=joint.nano_cpus + cpu, memory_bytes=joint.memory_bytes + memory)
-    return np.minimum(shared, filters.resource_capacity(replace(partner, reservation=joint), table))
+    shared = np.minimum(shared, filters.resource_capacity(replace(partner, reservation=joint), table))
+    own = table.tasks_of(partner.service)
+    return shared + level(own, room * (shared == 0), partner.count - needed, table.tasks - own)

@@ -121,6 +121,63 @@ def test_replicas_that_must_share_a_node_move_as_one(strategy):
     assert sorted(map(cluster.counts, "xy")) == [[0, 2], [2, 0]]
 
 
+@pytest.mark.parametrize("delay", ["30s", "4m"])
+def test_a_slow_tied_set_completes_its_move(delay):
+    cluster = start("a1")
+    for name in "xy":
+        cluster.deploy(name, replicas=3, labels=term("service==self"), update=UpdateEntry(delay=delay))
+    cluster.wait(1)
+    cluster.join("a2", cpus=8, memory="16GiB")
+    cluster.wait(200)
+    assert (sorted(map(cluster.counts, "xy")), cluster.moves) == ([[0, 3], [3, 0]], 3)
+
+
+def test_a_large_set_moves_within_a_large_budget():
+    cluster = start("a1 a2")
+    cluster.set(node_moves=99, service_moves=99)
+    for app in "xyz":
+        cluster.deploy(f"db{app}", labels=SINGLE)
+        cluster.deploy(app, replicas=60, labels=term(f"service==db{app}"))
+    cluster.wait(1)
+    cluster.join("a3", cpus=8, memory="16GiB")
+    cluster.wait(5)
+    assert (sum(cluster.counts(app)[2] for app in "xyz"), cluster.moves) == (60, 61)
+
+
+def test_a_set_stays_if_its_pace_would_part_it_for_long():
+    cluster = start("a1")
+    for app in "xy":
+        cluster.deploy(f"db{app}", labels=SINGLE)
+        cluster.deploy(app, replicas=4, labels=term(f"service==db{app}"), update=UpdateEntry(delay="5m"))
+    cluster.wait(1)
+    cluster.join("a2", cpus=8, memory="16GiB")
+    cluster.wait(60)
+    assert (cluster.moves, len(plan(cluster).moves)) == (0, 5)
+    assert "its delay or monitor could part tied tasks for 10m" in cluster.manager.explain_standstill()[0]
+
+
+@BOTH
+def test_partners_on_different_nodes_meet_for_their_follower(strategy):
+    cluster = start("a1", strategy)
+    for name in ("db", "cache"):
+        cluster.deploy(name, replicas=2)
+    cluster.deploy(
+        "web", replicas=4, labels={f"swarmlab.affinity.{each}": f"service=={each}" for each in ("db", "cache")}
+    )
+    cluster.wait(1)
+    for name in ("a2", "a3"):
+        cluster.join(name, cpus=8, memory="16GiB")
+    cluster.wait(30)
+    assert sorted(cluster.counts("web")) == [0, 2, 2]
+
+
+def test_a_worse_choice_stays_empty_for_that_reason():
+    cluster = start("a1 b1")
+    cluster.deploy("web", replicas=2, labels=term("node.labels.zone==a else any"))
+    cluster.wait(1)
+    assert plan(cluster).notes == ("b1 stays empty: web (its term with 'else' prefers another node that has room)",)
+
+
 def test_balance_keeps_a_weighted_term_and_says_so():
     cluster = start("a1 a2")
     cluster.deploy("db", cpus=2)
@@ -128,8 +185,8 @@ def test_balance_keeps_a_weighted_term_and_says_so():
     cluster.wait(20)
     assert (cluster.moves, cluster.counts("web")) == (0, cluster.counts("db"))
     [note] = plan(cluster).notes
-    assert "stays empty: db (the service has one replica; --allow one-replica or the label" in note
-    assert "web (it prefers its node, by affinity: service==db weight=3)" in note
+    assert "stays empty: db (it has one replica; the label" in note
+    assert "web (it prefers its node, by affinity: service==db weight=3; it may move without" in note
     assert cluster.manager.explain_standstill() == (note,)
 
 

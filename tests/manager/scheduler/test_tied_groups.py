@@ -4,8 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from swarmlab.api import TaskState
 from swarmlab.plugin import Host, hookimpl
-from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NEAR = {"swarmlab.affinity.near": "service==cache"}
 
@@ -36,6 +37,37 @@ def test_a_term_of_another_service_stacks_no_replicas():
 )
 def test_a_partner_goes_where_its_followers_fit(strategy, app, caches):
     assert place(strategy, app, a_service("cache", caches, cpus=1), a_service("other", 6, cpus=1)).pending() == {}
+
+
+@pytest.mark.parametrize("replicas", [1, 4])
+def test_a_constrained_follower_stacks_no_partner(replicas):
+    harness = place(
+        "spread", a_service("app", replicas, labels=NEAR, constraints=["node.id==n2"]), a_service("cache", 4)
+    )
+    assert (list(harness.on("cache").values()), harness.pending()) == ([1] * 4, {})
+
+
+def test_a_chain_is_placed_as_one():
+    last = a_service("agent", 4, cpus=1, labels={"swarmlab.affinity.near": "service==app"})
+    assert (
+        place("binpack", last, a_service("app", 4, cpus=1, labels=NEAR), a_service("cache", 4, cpus=1)).pending() == {}
+    )
+
+
+def test_waiting_gangs_need_no_plan_each(monkeypatch):
+    calls, plan = [], Host.plan_groups
+    monkeypatch.setattr(Host, "plan_groups", lambda *given: calls.append(given) or plan(*given))
+    harness = place("spread", *(a_service(f"g{at}", 3, cpus=1, labels={"swarmlab.gang": "true"}) for at in range(40)))
+    assert (sum(harness.on().values()), len(calls) < 10) == (15, True)
+
+
+@pytest.mark.parametrize("strategy", ["goal", "binpack", "first-fit"])
+def test_a_global_service_keeps_no_node_in_use(strategy):
+    harness = place(strategy, a_service("old", 1, constraints=["node.id==n3"]))
+    agent, app = a_service("agent", mode="global"), a_service("app", 3)
+    harness.create(agent, *(a_task(f"agent.{at}", agent, node=f"n{at}", state=TaskState.RUNNING) for at in range(4)))
+    harness.create(app, *tasks_of(app, 3))
+    assert harness.on("app")["n3"] == 3
 
 
 def test_a_gang_that_cannot_fit_blocks_no_other_even_if_that_is_tied():
