@@ -121,7 +121,12 @@ class ProgressJudge:
         # A service that prefers zones is even if the zones are, and the nodes within each of them.
         is_within = self.nodes[source]["zone"] == self.nodes[target]["zone"]
         evens = any(new < old if is_within or not old[0] else new[0] < old[0] for old, new in skews)
-        if evens and (self.evens_first or not is_less_preferred):
+        # `optimal-moves` weighs the evenness of a service in a weighted term against the loads.
+        weighted = {
+            one for name, each in self.services.items() if each["rather_with"] for one in (name, each["rather_with"])
+        }
+        costs_load = not weighted.isdisjoint(tasks) and self._is_fuller(after, target, source, "load")
+        if evens and (self.evens_first or not (is_less_preferred or costs_load)):
             return "evens a service"
         is_clear = self._count_movable(after, source) >= CLEARLY * len(tasks) and not any(
             self._is_fuller(after, target, source, kind, CLEARLY) for kind in ("load", "uses")

@@ -193,7 +193,7 @@ class RandomFeatures:
         for name in self.apps:
             # The rebalancer leaves a service alone while it is being updated, or if it lacks tasks and stops first.
             status = find_service(self.cluster.view, name).update_status
-            if status and status.state == api.UpdateState.UPDATING:
+            if status and status.state in (api.UpdateState.UPDATING, api.UpdateState.PAUSED):
                 updating.add(name)
             lacks_tasks = sum(self.cluster.counts(name)) < self.services[name]["replicas"]
             if name in updating or (lacks_tasks and self.entries[name]["update"].order == "stop-first"):

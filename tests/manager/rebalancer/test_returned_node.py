@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host, Refusals, hookimpl
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 
 BOTH = pytest.mark.parametrize("strategy", ["rebalance", "optimal-moves"])
@@ -263,3 +264,17 @@ def test_a_plan_that_was_set_aside_still_fails_within_its_monitor():
         [("stopped", 1)],
         1,
     )
+
+
+def test_a_new_leader_waits_for_samples_before_it_moves_by_usage():
+    cluster = LongCluster(Host.load("rebalance", parameters={"usage": "on"}, strict=True))
+    cluster.host.usage_history = UsageHistory()
+    cluster.join()
+    cluster.deploy("web", replicas=2)
+    cluster.wait(1)
+    cluster.elect()
+    cluster.join()
+    cluster.wait(0.5)
+    assert cluster.moves == 0
+    cluster.wait(0.5)
+    assert cluster.counts("web") == [1, 1]
