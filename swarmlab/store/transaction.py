@@ -214,7 +214,9 @@ def assign_tasks(
 
 
 def _outdated(kind: type[api.StoreObject], key: str, stored: int, read: int) -> api.OutOfSequence:
-    return api.OutOfSequence(f"{api.KINDS[kind]} {key} is at version {stored}, the update was made from {read}")
+    # Clients such as Ansible repeat an update only after Docker's words.
+    seen = f"{api.KINDS[kind]} {key} is at version {stored}, the update was made from {read}"
+    return api.OutOfSequence(f"update out of sequence: {seen}")
 
 
 class _TableDraft:
