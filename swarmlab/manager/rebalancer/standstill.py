@@ -22,6 +22,8 @@ from swarmlab.plugin.nodes import OVERLOADED
 MOST_NOTES = MOST_REASONS = 3
 #: Most moves that are tried for one note.
 MOST_TRIES = 50
+#: Most waiting services that are examined.
+MOST_WAITING = 20
 _ONLY_REPLICA = api.Reason("policy", "it has one replica; the label swarmlab.rebalance.allow=one-replica lets it move")
 _MAKE_ROOM = "the setting make-room=true allows such moves (in a simulation, --set rebalancer.make-room=true)"
 
@@ -51,7 +53,7 @@ class StandstillNotes:
         if self._view.usage_source:
             yield from self._write_overloaded(reads_usage)
         if not self._context.state.settings.make_room:
-            yield from self._write_waiting()
+            yield from islice(self._write_waiting(), MOST_NOTES)
 
     def _write_empty(self) -> Iterator[str]:
         nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[str]]()
@@ -102,7 +104,7 @@ class StandstillNotes:
     def _write_waiting(self) -> Iterator[str]:
         view = self._view
         waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_room(task)} & view.services.keys()
-        for group in map(view.group_of, sorted(waiting)[:MOST_NOTES]):
+        for group in map(view.group_of, sorted(waiting)[:MOST_WAITING]):
             fixed = np.any([each.mask for each in view.refusals(group) if each.is_fixed], axis=0)
             for move in (
                 ()

@@ -197,13 +197,14 @@ def test_a_plan_names_the_setting_that_frees_a_waiting_task():
         cluster.join()
     cluster.deploy("api", replicas=2)
     cluster.wait(1)
+    for number in range(19):
+        cluster.deploy(f"huge{number}", cpus=9)
     cluster.deploy("web", labels=term("service!=api"))
-    cluster.deploy("huge", cpus=9)
     cluster.wait(1)
     [note] = plan(cluster).notes
     assert note.startswith("web waits, although a move of api would make room; the setting make-room=true")
     cluster.set(make_room="true")
-    cluster.wait(2)
+    cluster.wait(5)
     assert sum(cluster.counts("web")) == 1
 
 
