@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from enum import IntEnum
 
-from swarmlab.edges.terminal import printable
+from swarmlab.notation.terminal import printable
 
 
 class Exit(IntEnum):

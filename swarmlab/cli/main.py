@@ -78,7 +78,7 @@ def _exit_code(words: list[str], on_loaded: Callable[[], None] | None) -> int:
 def _complain(error: Exception, words: list[str]) -> int:
     """Print the error on standard error and return its exit code. Any other exception is a bug: it is raised again."""
     from swarmlab import api
-    from swarmlab.edges.terminal import printable_lines
+    from swarmlab.notation.terminal import printable_lines
 
     error = api.single_exception(error)
     if not isinstance(error, CommandError | api.SwarmlabError):

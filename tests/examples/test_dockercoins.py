@@ -29,7 +29,7 @@ from swarmlab.api import (
     ServiceSpec,
     Task,
 )
-from swarmlab.cli.compose.stack_file import read_stack
+from swarmlab.compose.stack_file import read_stack
 from swarmlab.edges.loop_driver import LiveClock
 from swarmlab.executors.docker import ContainerEngine, DockerExecutor
 from swarmlab.executors.process import ProcessExecutor

@@ -15,7 +15,7 @@ from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags, labels
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
-from swarmlab.edges.terminal import printable
+from swarmlab.notation.terminal import printable
 
 if TYPE_CHECKING:
     from swarmlab.serving.attached_cluster import AttachedCluster

@@ -12,8 +12,8 @@ from swarmlab.cli.connection.client import Client
 from swarmlab.cli.exit_codes import CommandError, Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
-from swarmlab.edges.terminal import printable
 from swarmlab.manager.service_health import newest_first, place_of, slot_name
+from swarmlab.notation.terminal import printable
 
 #: Seconds between two polls.
 _PERIOD = 0.1

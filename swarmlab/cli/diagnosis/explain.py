@@ -19,8 +19,8 @@ from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.service.port_troubles import port_hints
-from swarmlab.edges.terminal import printable_texts
 from swarmlab.manager.service_health import find_problems, slot_name
+from swarmlab.notation.terminal import printable_texts
 
 #: Argument for the last rebalance plans.
 PLAN = "plan"

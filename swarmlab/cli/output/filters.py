@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError, suggest_names
-from swarmlab.cli.key_values import pick_word, words_of
+from swarmlab.notation.key_values import pick_word, words_of
 
 T = TypeVar("T")
 

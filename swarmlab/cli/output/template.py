@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from swarmlab.api.go_template import FUNCTIONS, GoTemplate, TemplateError, TemplateLabels
 from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.table import Column, align, on_terminal
-from swarmlab.edges.terminal import printable, printable_texts
+from swarmlab.notation.terminal import printable, printable_texts
 
 T = TypeVar("T")
 

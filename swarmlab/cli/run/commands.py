@@ -22,7 +22,7 @@ from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
 
 if TYPE_CHECKING:
-    from swarmlab.cli.compose.stack_file import Stack
+    from swarmlab.compose.stack_file import Stack
     from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
 
 #: Seconds between two frames of the live view, and between two updates of the file with names.
@@ -85,7 +85,7 @@ def _stack(file: str | None) -> "Stack | None":
     """Read the stack to deploy at the start."""
     if not file:
         return None
-    from swarmlab.cli.compose.stack_file import read_stack, stack_name
+    from swarmlab.compose.stack_file import read_stack, stack_name
 
     return read_stack(file, stack_name(file))
 

@@ -19,10 +19,10 @@ from swarmlab.cli.connection.client import ObjectNames, is_heard_from, is_servin
 from swarmlab.cli.diagnosis.events import format_fields, replace_ids
 from swarmlab.cli.output.formats import count_text, state_style
 from swarmlab.cli.output.short_names import shorten_names
-from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import place_of_reason
 from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.service_health import counts_completions
+from swarmlab.notation.terminal import printable
 from swarmlab.store import Snapshot
 
 #: Colours of services, in the order in which they were created.

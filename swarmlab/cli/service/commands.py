@@ -12,9 +12,9 @@ from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import scales, should_wait
 from swarmlab.cli.service.image_digests import with_digest, with_pull_policy
 from swarmlab.cli.service.port_troubles import port_hints
-from swarmlab.cli.service.references import ServiceRequest, with_references
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.service.update import service_request, updated_request, with_replicas
+from swarmlab.notation.references import ServiceRequest, with_references
 
 
 async def create(options: argparse.Namespace) -> None:

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api import images
 from swarmlab.api.validation import check_image
-from swarmlab.cli.compose.docker_form import IMAGE_LABEL, docker_form, keep_equal_parts
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
+from swarmlab.compose.docker_form import IMAGE_LABEL, docker_form, keep_equal_parts
 
 #: Pull policies that request the newest image of a tag, or the node's own.
 _BY_TAG = ("always", "never")

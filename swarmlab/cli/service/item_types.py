@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.key_values import environment, key_of
 from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import labels
-from swarmlab.cli.service.mounts import parse_mount
-from swarmlab.cli.service.ports import parse_ports
-from swarmlab.cli.service.values import generics, host_line, parse_network, parse_ulimit, preferences, split_host
+from swarmlab.notation.key_values import environment, key_of
+from swarmlab.notation.mounts import parse_mount
+from swarmlab.notation.ports import parse_ports
+from swarmlab.notation.service_values import generics, host_line, parse_network, parse_ulimit, preferences, split_host
 from swarmlab.settings import SettingType
 
 #: Returns the items that one value of --NAME-rm selects. Arguments: the flag, the value, all items.

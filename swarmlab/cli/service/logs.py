@@ -13,7 +13,7 @@ from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import format_instant
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.parser import count
-from swarmlab.edges.terminal import printable
+from swarmlab.notation.terminal import printable
 
 #: Colours of tasks on a terminal, as ANSI codes.
 _COLOURS = (36, 33, 32, 35, 34, 31, 96, 93, 92, 95, 94, 91)

@@ -12,7 +12,6 @@ from swarmlab import api
 from swarmlab.api.images import is_pinned
 from swarmlab.api.networks import PROCESS_NETWORK
 from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.compose.stack_file import FileSource, Stack, read_stack
 from swarmlab.cli.connection.client import Client, connect, list_objects, update_spec
 from swarmlab.cli.connection.convergence import services_removed, wait_for
 from swarmlab.cli.exit_codes import CommandError, Exit, UsageError, quote, suggest_names
@@ -24,6 +23,7 @@ from swarmlab.cli.service.ls import show_services
 from swarmlab.cli.service.ps import show_tasks
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
+from swarmlab.compose.stack_file import FileSource, Stack, read_stack
 from swarmlab.manager.allocator.carriers import carrier_of
 
 #: How a new image with an old name is rolled out.

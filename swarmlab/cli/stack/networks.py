@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.compose.networks import default_network
-from swarmlab.cli.compose.service import ALIASES_LABEL, NETWORKS_LABEL
-from swarmlab.cli.compose.stack_file import Stack
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
+from swarmlab.compose.networks import default_network
+from swarmlab.compose.service import ALIASES_LABEL, NETWORKS_LABEL
+from swarmlab.compose.stack_file import Stack
 from swarmlab.manager.allocator.carriers import runs_containers
 from swarmlab.manager.allocator.networks import OVERLAY, PREDEFINED
 

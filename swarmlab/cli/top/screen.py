@@ -28,10 +28,10 @@ from swarmlab.cli.run.live_view import (
 )
 from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
-from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.service_health import is_pod
+from swarmlab.notation.terminal import printable
 from swarmlab.store import Snapshot
 
 #: Eighths of a column, for the map.

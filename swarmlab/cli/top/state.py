@@ -8,9 +8,9 @@ from swarmlab import api
 from swarmlab.cli.connection.client import is_heard_from
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.run.live_view import NodeRow, node_row
-from swarmlab.edges.terminal import printable
 from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.service_health import logs_command, slot_name
+from swarmlab.notation.terminal import printable
 from swarmlab.store import Snapshot
 
 

@@ -41,7 +41,7 @@ FORMATS = {
     "kubernetes": "kubernetes",
     "docker": "docker_swarm",
     # The parser of stack files shares its parsers of values with the flags of the command line.
-    "stack": "swarmlab.cli.compose.workload",
+    "stack": "swarmlab.traces.formats.stack",
     "usage": "usage_format",
 }
 STACK, USAGE = "stack", "usage"

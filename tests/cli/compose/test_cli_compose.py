@@ -45,10 +45,10 @@ from swarmlab.api import (
     generic_amount,
 )
 from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.compose.stack_file import FileSource, Stack, parse_stack, read_stack
-from swarmlab.cli.compose.yaml_document import YamlDocument
 from swarmlab.cli.exit_codes import Exit, InvalidInput
-from swarmlab.cli.service.references import FileRequest, ServiceRequest
+from swarmlab.compose.stack_file import FileSource, Stack, parse_stack, read_stack
+from swarmlab.compose.yaml_document import YamlDocument
+from swarmlab.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
 ROOT = Path(__file__).resolve().parents[3]

@@ -18,10 +18,10 @@ from swarmlab.api import (
     ServiceSpec,
     TmpfsOptions,
 )
-from swarmlab.cli.compose.stack_file import Stack, parse_stack, read_stack, stack_name
-from swarmlab.cli.compose.yaml_document import YamlDocument
 from swarmlab.cli.exit_codes import InvalidInput
-from swarmlab.cli.key_values import split_words
+from swarmlab.compose.stack_file import Stack, parse_stack, read_stack, stack_name
+from swarmlab.compose.yaml_document import YamlDocument
+from swarmlab.notation.key_values import split_words
 
 
 def stack(text: str, base: Path = Path("/base"), **variables: str) -> Stack:

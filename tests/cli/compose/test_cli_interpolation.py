@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmlab.cli.compose.interpolation import interpolate
+from swarmlab.compose.interpolation import interpolate
 
 VARIABLES = {"SET": "value", "EMPTY": "", "TAG": "1.2"}
 

@@ -18,10 +18,10 @@ from swarmlab.api import (
     ReplicatedService,
 )
 from swarmlab.api.networks import PROCESS_NETWORK
-from swarmlab.cli.compose.docker_form import keep_equal_parts
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.service.fields import change_field
+from swarmlab.compose.docker_form import keep_equal_parts
 from swarmlab.docker_json import parse_service_spec
+from swarmlab.notation.spec_fields import change_field
 
 STACK = """\
 services:

@@ -17,7 +17,7 @@ from swarmlab.cli.service import logs
 from swarmlab.cli.top.screen import TopData, render_screen
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges import log_output
-from swarmlab.edges.terminal import printable
+from swarmlab.notation.terminal import printable
 from swarmlab.store import EMPTY, apply
 
 #: Clears the screen, sets a colour, overwrites the line, adds a row, reverses the text.

@@ -51,8 +51,8 @@ from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import create_arguments
-from swarmlab.cli.service.references import FileRequest, ServiceRequest
 from swarmlab.cli.service.update import service_request
+from swarmlab.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
 

@@ -39,8 +39,8 @@ from swarmlab.api import (
 from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import update_arguments
-from swarmlab.cli.service.references import FileRequest, ServiceRequest
 from swarmlab.cli.service.update import updated_request, with_replicas
+from swarmlab.notation.references import FileRequest, ServiceRequest
 
 GPU = GenericResource(discrete_resource_spec=DiscreteGenericResource("gpu", 1))
 FPGA = GenericResource(discrete_resource_spec=DiscreteGenericResource("fpga", 2))

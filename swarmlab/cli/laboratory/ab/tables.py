@@ -5,7 +5,6 @@ from functools import partial
 
 from swarmlab.cli.output.formats import show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.edges.terminal import printable
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
 from swarmlab.experiment.ab.planning import MEAN_WAIT
 from swarmlab.experiment.ab.summary import summary_lines
@@ -24,6 +23,7 @@ from swarmlab.experiment.reports.report_text import (
     largest_groups,
     reader_notes,
 )
+from swarmlab.notation.terminal import printable
 
 #: Most accounts, and most users, without `-o wide`.
 _GROUPS = 3

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.paths import absolute_path, working_directory
 from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.key_values import known_fields, parse_bool, pick_word, words_of
 from swarmlab.cli.parser import labels
+from swarmlab.notation.key_values import known_fields, parse_bool, pick_word, words_of
 
 T = TypeVar("T")
 

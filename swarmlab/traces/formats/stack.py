@@ -9,11 +9,11 @@ import yaml
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.compose.docker_form import IMAGE_LABEL
-from swarmlab.cli.compose.service import NETWORKS_LABEL
-from swarmlab.cli.compose.stack_file import Stack, load_document, parse_stack, stack_name
-from swarmlab.cli.compose.yaml_document import Section
 from swarmlab.cli.exit_codes import CommandError
+from swarmlab.compose.docker_form import IMAGE_LABEL
+from swarmlab.compose.service import NETWORKS_LABEL
+from swarmlab.compose.stack_file import Stack, load_document, parse_stack, stack_name
+from swarmlab.compose.yaml_document import Section
 from swarmlab.manager.rebalancer.rules import NODE_NETWORKS
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
 from swarmlab.settings import REFUSED_KEYS

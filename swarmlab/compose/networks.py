@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.compose.parts import declared_name
-from swarmlab.cli.compose.yaml_document import Section, latest_values
+from swarmlab.compose.parts import declared_name
+from swarmlab.compose.yaml_document import Section, latest_values
 from swarmlab.manager.allocator.networks import OVERLAY
 
 #: Keys that describe a network. Those of an external one are ignored, as by docker.

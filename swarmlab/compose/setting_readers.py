@@ -8,12 +8,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.compose.yaml_document import Item, Section, latest_values, truth
-from swarmlab.cli.key_values import unique
 from swarmlab.cli.parser import count, integer
 from swarmlab.cli.service.arguments import PARSERS
-from swarmlab.cli.service.ports import check_address, long_ports, parse_ports
-from swarmlab.cli.service.values import capabilities, host_line
+from swarmlab.compose.yaml_document import Item, Section, latest_values, truth
+from swarmlab.notation.key_values import unique
+from swarmlab.notation.ports import check_address, long_ports, parse_ports
+from swarmlab.notation.service_values import capabilities, host_line
 from swarmlab.settings import SettingType
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.key_values import known_fields, pick_word, words_of
+from swarmlab.notation.key_values import known_fields, pick_word, words_of
 
 _SHORT = re.compile(r"(?:(?:(?P<ip>.*):)?(?P<outside>[0-9-]*):)?(?P<inside>[0-9-]+)(?:/(?P<protocol>\w+))?")
 _LONG_KEYS = ("target", "published", "protocol", "mode", "name")

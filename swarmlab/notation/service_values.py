@@ -6,8 +6,8 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.key_values import known_fields, split_words, unique
 from swarmlab.cli.parser import labels
+from swarmlab.notation.key_values import known_fields, split_words, unique
 
 
 def mode_field(mode: api.Mode, replicas: int | None, max_concurrent: int | None) -> dict[str, Any]:

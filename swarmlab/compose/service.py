@@ -8,16 +8,16 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.compose.docker_form import IMAGE_LABEL
-from swarmlab.cli.compose.parts import Volumes, read_files, read_lines, read_volumes
-from swarmlab.cli.compose.setting_readers import READERS
-from swarmlab.cli.compose.yaml_document import Item, Section, truth
 from swarmlab.cli.exit_codes import suggest_names
-from swarmlab.cli.key_values import key_of, words_of
 from swarmlab.cli.parser import count, integer
-from swarmlab.cli.service.fields import change_field, with_object
-from swarmlab.cli.service.references import ServiceRequest
-from swarmlab.cli.service.values import mode_field
+from swarmlab.compose.docker_form import IMAGE_LABEL
+from swarmlab.compose.parts import Volumes, read_files, read_lines, read_volumes
+from swarmlab.compose.setting_readers import READERS
+from swarmlab.compose.yaml_document import Item, Section, truth
+from swarmlab.notation.key_values import key_of, words_of
+from swarmlab.notation.references import ServiceRequest
+from swarmlab.notation.service_values import mode_field
+from swarmlab.notation.spec_fields import change_field, with_object
 from swarmlab.settings import IGNORED_KEYS, REFUSED_KEYS, SERVICE_SETTINGS, ServiceSetting, SettingType
 
 #: Key with the affinity terms of a service; other tools ignore keys that begin with `x-`.

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError, quote, suggest_names
-from swarmlab.cli.key_values import known_fields
+from swarmlab.notation.key_values import known_fields
 
 _KEYS = ("source", "src", "target", "uid", "gid", "mode")
 #: File of a secret or config without further settings.
