@@ -20,6 +20,7 @@ ROWS = {
     "component": 1,
     "docker_json": 1,
     "kubernetes": 1,
+    "notation": 1,
     "process": 1,
     "store": 2,
     "plugin": 2,
@@ -28,6 +29,7 @@ ROWS = {
     "manager": 3,
     "agent": 3,
     "ca": 3,
+    "compose": 3,  # parses affinity terms, which belong to `plugin`
     "node": 4,
     "page": 4,
     "edges": 5,

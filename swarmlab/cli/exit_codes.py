@@ -1,10 +1,9 @@
-"""Exit codes with their meaning, and the errors that the command line itself raises."""
+"""Exit codes with their meaning, and the code of each error."""
 
-from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
+from collections.abc import Mapping
 from enum import IntEnum
 
-from swarmlab.notation.terminal import printable
+from swarmlab.notation.errors import CommandError, InvalidInput, UsageError
 
 
 class Exit(IntEnum):
@@ -58,68 +57,22 @@ def exit_table(meaning: Mapping[int, str]) -> str:
     return "exit codes:\n" + "\n".join(f"  {int(code):<4} {text}" for code, text in sorted(meaning.items()))
 
 
-class CommandError(Exception):
-    """Base class of errors that only commands have; `exit` is the exit code. Others are those of `swarmlab.api`."""
-
-    exit = Exit.ERROR
-
-    def __init__(self, message: str, code: Exit | None = None) -> None:
-        super().__init__(message)
-        self.exit = code or self.exit
-
-
-class UsageError(CommandError):
-    """The command line is wrong; `see` is the command whose help the message refers to."""
-
-    exit = Exit.USAGE
-
-    def __init__(self, message: str, see: str = "") -> None:
-        super().__init__(message)
-        self.see = see
-
-
 class Unreachable(CommandError):
     """No cluster answers at the socket."""
 
-    exit = Exit.UNREACHABLE
-
-
-class InvalidInput(CommandError):
-    """A file or a spec is invalid."""
-
-    exit = Exit.INVALID
-
-
-def suggest_names(word: str, known: Sequence[str]) -> str:
-    """Return a hint for a mistyped `word`: `; did you mean "a" or "b"?`; empty if no known name is similar."""
-    found = get_close_matches(word, known, n=3, cutoff=0.65 if len(word) > 3 else 0.5)
-    found += [name for name in sorted(known) if word and name.startswith(word) and name not in found][: 3 - len(found)]
-    return did_you_mean(found)
-
-
-def did_you_mean(names: Sequence[str]) -> str:
-    """Return `; did you mean "a" or "b"?`; empty without names."""
-    from swarmlab import api
-
-    return api.did_you_mean([quote(name) for name in names])
-
-
-def quote(word: str) -> str:
-    """Return `word` in double quotes, printable."""
-    return f'"{printable(word)}"'
-
 
 def exit_of(error: BaseException) -> Exit:
-    """Return the exit code for an error of this package or of `swarmlab.api`."""
+    """Return the exit code for a CommandError or an error of `swarmlab.api`."""
     from swarmlab import api
 
-    if isinstance(error, CommandError):
-        return error.exit
+    if isinstance(error, CommandError) and error.exit:
+        return Exit(error.exit)
     kinds: tuple[tuple[type[BaseException] | tuple[type[BaseException], ...], Exit], ...] = (
+        (UsageError, Exit.USAGE),
         ((api.NotFound, api.UnknownPlugin), Exit.NOT_FOUND),
         ((api.AlreadyExists, api.OutOfSequence), Exit.CONFLICT),
-        ((api.NotLeader, api.ProposalDropped, api.ProposalUnknown), Exit.UNREACHABLE),
-        ((api.InvalidSpec, api.TooLarge, api.PluginError), Exit.INVALID),
+        ((Unreachable, api.NotLeader, api.ProposalDropped, api.ProposalUnknown), Exit.UNREACHABLE),
+        ((InvalidInput, api.InvalidSpec, api.TooLarge, api.PluginError), Exit.INVALID),
         ((api.Precondition, api.Forbidden, api.Unsupported), Exit.REFUSED),
         (api.StateError, Exit.STATE),
     )

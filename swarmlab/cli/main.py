@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.cli.commands import BY_WORDS, Command, find, group_help, overview
-from swarmlab.cli.exit_codes import MEANING, CommandError, Exit, UsageError, exit_of, exit_table, quote
+from swarmlab.cli.exit_codes import MEANING, Exit, exit_of, exit_table
 from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import CommandError, UsageError, quote
 
 _ABOUT = """\
 swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters.

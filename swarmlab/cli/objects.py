@@ -9,7 +9,6 @@ from typing import Any
 from swarmlab import api
 from swarmlab.cli.connection.client import connect, find_named, kind_of, list_objects
 from swarmlab.cli.connection.convergence import services_removed, wait_for
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.filters import OBJECT_FILTERS, Match, filtered
 from swarmlab.cli.output.formats import (
     format_labels,
@@ -21,6 +20,7 @@ from swarmlab.cli.output.formats import (
 )
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.output.template import print_documents
+from swarmlab.notation.errors import UsageError
 
 
 def _labels_of(one: api.Network | api.Secret | api.Config) -> Mapping[str, str]:

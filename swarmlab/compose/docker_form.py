@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.images import familiar_image, without_digest
-from swarmlab.cli.completion.names import STACK_LABEL
+from swarmlab.api.service_labels import STACK_LABEL
 
 #: Label of a service with the image as its stack file names it.
 IMAGE_LABEL = "com.docker.stack.image"

@@ -5,10 +5,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.completion.names import STACK_LABEL
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.compose.parts import declared_name
 from swarmlab.compose.yaml_document import Section, latest_values
-from swarmlab.manager.allocator.networks import OVERLAY
+from swarmlab.docker_json.networks import OVERLAY
 
 #: Keys that describe a network. Those of an external one are ignored, as by docker.
 _KEYS = ("attachable", "driver", "driver_opts", "enable_ipv4", "enable_ipv6", "internal", "ipam", "labels")

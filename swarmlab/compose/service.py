@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.exit_codes import suggest_names
-from swarmlab.cli.parser import count, integer
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.compose.docker_form import IMAGE_LABEL
 from swarmlab.compose.parts import Volumes, read_files, read_lines, read_volumes
 from swarmlab.compose.setting_readers import READERS
 from swarmlab.compose.yaml_document import Item, Section, truth
+from swarmlab.notation.errors import suggest_names
 from swarmlab.notation.key_values import key_of, words_of
+from swarmlab.notation.numbers import count, integer
 from swarmlab.notation.references import ServiceRequest
 from swarmlab.notation.service_values import mode_field
 from swarmlab.notation.spec_fields import change_field, with_object

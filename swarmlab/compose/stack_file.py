@@ -14,13 +14,13 @@ from typing import NamedTuple
 import yaml
 
 from swarmlab import api
-from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.connection.paths import absolute_path, working_directory
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.compose.networks import read_networks
 from swarmlab.compose.parts import declared_name, read_volume
 from swarmlab.compose.service import AFFINITY, Declared, read_service
 from swarmlab.compose.yaml_document import Item, Section, YamlDocument
 from swarmlab.notation.key_values import read_text
+from swarmlab.notation.paths import absolute_path, working_directory
 from swarmlab.notation.references import ServiceRequest
 from swarmlab.settings import SERVICE_SETTINGS, SettingType
 

@@ -9,7 +9,7 @@ from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
-from swarmlab.cli.exit_codes import InvalidInput, UsageError, suggest_names
+from swarmlab.notation.errors import InvalidInput, UsageError, suggest_names
 
 V = TypeVar("V")
 E = TypeVar("E", bound=Enum)
@@ -175,3 +175,14 @@ def _unquoted(part: re.Match[str]) -> str | None:
     if part["double"] is not None:
         return _ESCAPED.sub(lambda found: "" if found[1].endswith("\n") else found[1], part["double"])
     return part[0] if part["single"] is None else part["single"]
+
+
+def labels(flag: str, texts: Iterable[str]) -> dict[str, str]:
+    """Parse `KEY=VALUE` texts to {key: value}; a key alone has an empty value. The last value of a key counts."""
+    found = {}
+    for text in texts:
+        key, _, value = text.partition("=")
+        if not key:
+            raise UsageError(f"{flag}: {text!r}, wanted: KEY=VALUE")
+        found[key] = value
+    return found

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.key_values import known_fields, pick_word, words_of
 
 _SHORT = re.compile(r"(?:(?:(?P<ip>.*):)?(?P<outside>[0-9-]*):)?(?P<inside>[0-9-]+)(?:/(?P<protocol>\w+))?")

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError, quote, suggest_names
+from swarmlab.notation.errors import UsageError, quote, suggest_names
 from swarmlab.notation.key_values import known_fields
 
 _KEYS = ("source", "src", "target", "uid", "gid", "mode")

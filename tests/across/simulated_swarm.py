@@ -20,13 +20,13 @@ from swarmlab import api
 from swarmlab.agent.exec import Dependencies, Execute
 from swarmlab.api.quantities import parse_duration
 from swarmlab.cli.main import build_call
-from swarmlab.cli.parser import labels
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.executors.docker.container import container_config
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.executors.task_files import task_files
 from swarmlab.executors.template import context
 from swarmlab.node.decision_core import Request
+from swarmlab.notation.key_values import labels
 from swarmlab.serving.config import SchedulingConfig
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService

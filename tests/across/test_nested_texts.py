@@ -8,9 +8,9 @@ import pytest
 
 from swarmlab.api import SwarmlabError
 from swarmlab.api.go_template import GoTemplate
-from swarmlab.cli.exit_codes import CommandError
 from swarmlab.cli.rebalance.commands import _read_plan
 from swarmlab.compose.stack_file import read_stack
+from swarmlab.notation.errors import CommandError
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
 from swarmlab.traces.sources import open_trace
 

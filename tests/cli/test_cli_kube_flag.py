@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.attach.commands import server_directory
 from swarmlab.cli.completion.commands import candidates
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.main import build_call
+from swarmlab.notation.errors import UsageError
 
 KUBECONFIG = """
 current-context: dev

@@ -28,9 +28,10 @@ from swarmlab.api import (
 )
 from swarmlab.cli.commands import COMMANDS
 from swarmlab.cli.connection.paths import SOCKET_PATH_BYTES
-from swarmlab.cli.exit_codes import MEANING, CommandError, Exit, UsageError, exit_of
+from swarmlab.cli.exit_codes import MEANING, Exit, exit_of
 from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import CommandError, UsageError
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -5,10 +5,10 @@ import time
 import pytest
 
 from swarmlab.api import SECOND
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import format_age, format_instant, plain
-from swarmlab.cli.parser import count, integer, positive, ratio, span
 from swarmlab.cli.service.logs import parse_since
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.numbers import count, integer, positive, ratio, span
 
 
 @pytest.mark.parametrize(

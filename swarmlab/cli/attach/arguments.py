@@ -3,10 +3,12 @@
 import argparse
 
 from swarmlab.cli.connection.kube_flag import add_kube
-from swarmlab.cli.exit_codes import Exit, UsageError
-from swarmlab.cli.parser import Parser, span
+from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.parser import Parser
 from swarmlab.cli.rebalance.arguments import add_allowances
 from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.numbers import span
 
 _COMMAND = "swarmlab attach"
 _DOCKER_FLAGS = ("--docker", "--rollback-time")

@@ -12,9 +12,10 @@ from swarmlab import api
 from swarmlab.cli.connection.paths import runtime_directory, socket_path, state_directory
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
-from swarmlab.cli.parser import call_with_flags, labels
+from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
+from swarmlab.notation.key_values import labels
 from swarmlab.notation.terminal import printable
 
 if TYPE_CHECKING:

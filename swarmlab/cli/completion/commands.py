@@ -11,8 +11,9 @@ from itertools import pairwise
 
 from swarmlab.cli.commands import BY_WORDS, FIRST_WORDS, Command, find, split_socket, verbs
 from swarmlab.cli.connection.kube_flag import KUBE
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import UsageError
 
 SCRIPTS = {
     "bash": """\

@@ -11,9 +11,6 @@ from pathlib import Path
 
 from swarmlab.cli.connection.paths import socket_path
 
-#: Label of all objects of a stack; its value is the name of the stack.
-STACK_LABEL = "com.docker.stack.namespace"
-
 
 def names_file(socket: Path) -> Path:
     """Return the path of the file for `socket`."""

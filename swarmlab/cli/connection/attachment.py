@@ -11,8 +11,9 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.connection.paths import runtime_directory
-from swarmlab.cli.exit_codes import CommandError, Unreachable, UsageError
-from swarmlab.cli.parser import labels
+from swarmlab.cli.exit_codes import Unreachable
+from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.notation.key_values import labels
 
 
 @asynccontextmanager

@@ -9,9 +9,10 @@ from swarmlab import api
 from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
 from swarmlab.cli.connection.paths import socket_path
-from swarmlab.cli.exit_codes import CommandError, Exit, Unreachable, quote, suggest_names
+from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.manager.service_health import newest_first, place_of, slot_name
+from swarmlab.notation.errors import CommandError, quote, suggest_names
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.client import Client as Client

@@ -9,10 +9,11 @@ from typing import Concatenate, NamedTuple, ParamSpec
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client
-from swarmlab.cli.exit_codes import CommandError, Exit
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
 from swarmlab.manager.service_health import newest_first, place_of, slot_name
+from swarmlab.notation.errors import CommandError
 from swarmlab.notation.terminal import printable
 
 #: Seconds between two polls.

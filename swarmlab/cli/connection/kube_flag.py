@@ -4,8 +4,8 @@ import re
 import shlex
 from functools import partial
 
-from swarmlab.cli.exit_codes import quote
 from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import quote
 
 KUBE = "--kube"
 #: Why the other commands do not have the flag.

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.attachment import plugin_fields, temporary_socket, wait_for_moves
 from swarmlab.cli.connection.paths import runtime_directory
-from swarmlab.cli.exit_codes import CommandError, Unreachable
+from swarmlab.cli.exit_codes import Unreachable
 from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.sockets import is_alive
 from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+from swarmlab.notation.errors import CommandError
 
 _POLL_SECONDS = 0.2
 

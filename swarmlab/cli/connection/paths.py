@@ -1,9 +1,10 @@
 """Paths of the control socket and of the state directory of this machine's node."""
 
 import os
-from pathlib import Path, PureWindowsPath
+from pathlib import Path
 
-from swarmlab.cli.exit_codes import CommandError, Exit
+from swarmlab.cli.exit_codes import Exit
+from swarmlab.notation.errors import CommandError
 
 #: Longest path of a unix socket in bytes, without the closing zero (`sockaddr_un.sun_path` of Linux).
 SOCKET_PATH_BYTES = 107
@@ -60,37 +61,3 @@ def runtime_directory() -> Path:
     """Return `$XDG_RUNTIME_DIR/swarmlab`, else `~/.swarmlab/run`. It may not exist."""
     given = os.environ.get("XDG_RUNTIME_DIR")
     return Path(given) / "swarmlab" if given else Path.home() / ".swarmlab" / "run"
-
-
-def working_directory() -> Path:
-    """Return the working directory as the shell names it: with its symbolic links."""
-    named = os.environ.get("PWD", "")
-    try:
-        return Path(named) if Path(named).is_absolute() and Path(named).samefile(".") else Path.cwd()
-    except OSError:
-        return Path.cwd()
-
-
-def absolute_path(text: str, base: Path) -> str:
-    """Return an absolute path; symbolic links stay, so that a later switch of a link counts.
-
-    `~` is the home directory, a relative path is relative to `base`. Absolute paths,
-    also those of Windows, are unchanged.
-
-    Raises:
-        ValueError: The path begins with `~USER`, and there is no such user.
-    """
-    if text.startswith("~"):
-        user, slash, rest = text.partition("/")
-        try:
-            return f"{Path(user).expanduser()}{slash}{rest}"
-        except RuntimeError:
-            raise ValueError(f"{text!r}: the home directory of {user!r} is unknown on this machine") from None
-    if Path(text).is_absolute() or is_windows_path(text):
-        return text
-    return os.path.normpath(base / text)
-
-
-def is_windows_path(text: str) -> bool:
-    """Return whether `text` is an absolute path of Windows: it begins with a drive or with two backslashes."""
-    return not text.startswith("/") and PureWindowsPath(text).is_absolute()

@@ -2,7 +2,8 @@
 
 from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import Parser, add_query, count, positive
+from swarmlab.cli.parser import Parser, add_query
+from swarmlab.notation.numbers import count, positive
 
 #: Default of `explain --nodes`.
 NODES = 10

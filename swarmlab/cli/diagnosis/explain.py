@@ -15,11 +15,11 @@ from swarmlab.cli.diagnosis.arguments import NODES
 from swarmlab.cli.diagnosis.docker_remedies import find_update_notes, with_docker_commands
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
 from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.service.port_troubles import port_hints
 from swarmlab.manager.service_health import find_problems, slot_name
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.terminal import printable_texts
 
 #: Argument for the last rebalance plans.

@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client
-from swarmlab.cli.exit_codes import CommandError, Exit, quote, suggest_names
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import some_names
 from swarmlab.kubernetes.store_labels import WORKLOAD
+from swarmlab.notation.errors import CommandError, quote, suggest_names
 
 _POD = "pod"
 _SHORT_KINDS = {

@@ -3,8 +3,9 @@
 import argparse
 import re
 
-from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.parser import Parser, labels
+from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import labels
 
 
 def add_grafana(parser: Parser) -> None:

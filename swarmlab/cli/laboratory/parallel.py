@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
 
-from swarmlab.cli.exit_codes import UsageError, suggest_names
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.experiment.backends import ProcessPool
+from swarmlab.notation.errors import UsageError, suggest_names
 from swarmlab.process.resources import count_processors
 
 A = TypeVar("A")

@@ -6,9 +6,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, write_file
 from swarmlab.cli.output.table import on_terminal
+from swarmlab.notation.errors import UsageError
 
 if TYPE_CHECKING:
     from swarmlab.page import Scene

@@ -19,7 +19,6 @@ from swarmlab.cli.connection.convergence import (
     unconverged_services,
     wait_for,
 )
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.node.policy_warnings import warn_of_policy
 from swarmlab.cli.objects import inspect, rm  # noqa: F401
@@ -38,6 +37,7 @@ from swarmlab.cli.parser import should_wait
 from swarmlab.cli.service.item_types import ITEM_TYPES, ListFlags
 from swarmlab.cli.service.ps import ps  # noqa: F401
 from swarmlab.manager.node_availability import shown_availability
+from swarmlab.notation.errors import UsageError
 from swarmlab.settings import SettingType
 
 

@@ -5,7 +5,7 @@ from enum import Enum
 from typing import Any, TypeVar
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError, suggest_names
+from swarmlab.notation.errors import UsageError, suggest_names
 from swarmlab.notation.key_values import pick_word, words_of
 
 T = TypeVar("T")

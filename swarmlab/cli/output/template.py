@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from swarmlab.api.go_template import FUNCTIONS, GoTemplate, TemplateError, TemplateLabels
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.table import Column, align, on_terminal
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.terminal import printable, printable_texts
 
 T = TypeVar("T")

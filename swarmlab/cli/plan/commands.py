@@ -8,14 +8,16 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_node, find_service
-from swarmlab.cli.exit_codes import CommandError, Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import labels, scales
+from swarmlab.cli.parser import scales
 from swarmlab.cli.service.image_digests import to_deployed_specs
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
 from swarmlab.compose.stack_file import Stack, read_stack, stack_name
+from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.notation.key_values import labels
 from swarmlab.notation.references import with_references
 from swarmlab.notation.service_values import generics
 from swarmlab.notation.terminal import printable_texts

@@ -19,10 +19,10 @@ from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_no
 from swarmlab.cli.connection.convergence import ProgressLine
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.pod_names import read_pod_names
-from swarmlab.cli.exit_codes import CommandError, Exit, InvalidInput, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text, format_flapping, format_instant, print_line, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import labels, should_wait
+from swarmlab.cli.parser import should_wait
 from swarmlab.cli.rebalance.node_reports import (
     format_emptying,
     format_spare,
@@ -30,6 +30,8 @@ from swarmlab.cli.rebalance.node_reports import (
     show_next_step,
     to_nodes_document,
 )
+from swarmlab.notation.errors import CommandError, InvalidInput, UsageError
+from swarmlab.notation.key_values import labels
 
 #: Seconds between two requests for a plan that a strategy still searches.
 _SEARCH_PERIOD = 0.3

@@ -3,8 +3,10 @@
 import argparse
 from collections.abc import Iterable
 
-from swarmlab.cli.exit_codes import Exit, UsageError
-from swarmlab.cli.parser import Parser, count, ratio, whole_number
+from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.numbers import count, ratio, whole_number
 
 #: Default port of Docker's API over TLS.
 DOCKER_API_PORT = 2376

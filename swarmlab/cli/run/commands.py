@@ -12,14 +12,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
-from swarmlab.cli.completion.names import STACK_LABEL, remove_names, write_names
+from swarmlab.api.service_labels import STACK_LABEL
+from swarmlab.cli.completion.names import remove_names, write_names
 from swarmlab.cli.connection.paths import runtime_directory, socket_path
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text, print_line
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.cli.parser import call_with_flags, labels
+from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.compose.stack_file import Stack

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import swarmlab
-from swarmlab.cli.exit_codes import Exit, InvalidInput, quote, suggest_names
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.run.arguments import DOCKER_API_PORT, OFF
+from swarmlab.notation.errors import InvalidInput, quote, suggest_names
 
 if TYPE_CHECKING:
     from swarmlab.docker_api.process import DockerTcpConfig

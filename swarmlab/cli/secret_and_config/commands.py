@@ -7,14 +7,13 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.connection.client import connect, kind_of
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.objects import LABELS, inspect, rm, show_objects  # noqa: F401
 from swarmlab.cli.output.formats import (
     format_age,
 )
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import labels
-from swarmlab.notation.key_values import read_bytes
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import labels, read_bytes
 
 
 def _age(instant: int | None) -> str:

@@ -1,20 +1,10 @@
 """Flags of the service commands, named as docker's: those of the settings in `swarmlab.settings`, and others."""
 
 import re
-from collections.abc import Callable, Mapping
 
 from swarmlab.cli.object_arguments import add_change, inspect_arguments, ls_arguments, ps_arguments, rm_arguments  # noqa: F401
-from swarmlab.cli.parser import (
-    Parser,
-    add_connection,
-    add_waiting,
-    count,
-    cpus,
-    integer,
-    memory,
-    ratio,
-    span,
-)
+from swarmlab.cli.parser import Parser, add_connection, add_waiting
+from swarmlab.notation.setting_parsers import PARSERS
 from swarmlab.settings import SERVICE_SETTINGS, ServiceSetting, SettingType
 
 CONVERGED = "all tasks run"
@@ -63,15 +53,6 @@ _LISTS = tuple(setting for setting in SERVICE_SETTINGS if setting.removed)
 _SINGLE = tuple(
     setting for setting in SERVICE_SETTINGS if setting.flag and not setting.removed and not setting.is_argument
 )
-#: {type: parser of a value}; others are texts.
-PARSERS: Mapping[SettingType, Callable[[str], object]] = {
-    SettingType.COUNT: count,
-    SettingType.INTEGER: integer,
-    SettingType.RATIO: ratio,
-    SettingType.DURATION: span,
-    SettingType.MEMORY: memory,
-    SettingType.CPUS: cpus,
-}
 
 
 def _declare(parser: Parser, setting: ServiceSetting, default: str = "") -> None:

@@ -6,7 +6,6 @@ import random
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_object, find_service, update_spec
 from swarmlab.cli.connection.convergence import service_converged, wait_for
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.objects import inspect, rm  # noqa: F401
 from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import scales, should_wait
@@ -14,6 +13,7 @@ from swarmlab.cli.service.image_digests import with_digest, with_pull_policy
 from swarmlab.cli.service.port_troubles import port_hints
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.service.update import service_request, updated_request, with_replicas
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.references import ServiceRequest, with_references
 
 

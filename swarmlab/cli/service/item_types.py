@@ -12,10 +12,9 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import print_line
-from swarmlab.cli.parser import labels
-from swarmlab.notation.key_values import environment, key_of
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import environment, key_of, labels
 from swarmlab.notation.mounts import parse_mount
 from swarmlab.notation.ports import parse_ports
 from swarmlab.notation.service_values import generics, host_line, parse_network, parse_ulimit, preferences, split_host

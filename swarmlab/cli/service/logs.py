@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_tasks
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import format_instant
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.cli.parser import count
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.numbers import count
 from swarmlab.notation.terminal import printable
 
 #: Colours of tasks on a terminal, as ANSI codes.

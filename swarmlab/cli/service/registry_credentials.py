@@ -5,8 +5,8 @@ from functools import cache
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import InvalidInput
 from swarmlab.cli.output.formats import print_line
+from swarmlab.notation.errors import InvalidInput
 
 
 def with_registry_credentials(spec: api.ServiceSpec) -> api.ServiceSpec:

@@ -12,10 +12,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.validation import random_service_name
-from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.parser import labels
 from swarmlab.cli.service.item_types import ITEM_TYPES, ItemType, ListFlags, network_type
-from swarmlab.notation.key_values import environment_file, unique, without_keys, words_of
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import environment_file, labels, unique, without_keys, words_of
 from swarmlab.notation.references import FileRequest, ServiceRequest, parse_file_request
 from swarmlab.notation.service_values import capabilities, credential_spec, mode_field, shell_words
 from swarmlab.notation.spec_fields import change_field

@@ -11,10 +11,10 @@ from msgspec.structs import astuple, replace
 from swarmlab import api
 from swarmlab.api.images import is_pinned
 from swarmlab.api.networks import PROCESS_NETWORK
-from swarmlab.cli.completion.names import STACK_LABEL
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.cli.connection.client import Client, connect, list_objects, update_spec
 from swarmlab.cli.connection.convergence import services_removed, wait_for
-from swarmlab.cli.exit_codes import CommandError, Exit, UsageError, quote, suggest_names
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.service.commands import replicas, wait_for_service, warn, with_files
@@ -25,6 +25,7 @@ from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
 from swarmlab.compose.stack_file import FileSource, Stack, read_stack
 from swarmlab.manager.allocator.carriers import carrier_of
+from swarmlab.notation.errors import CommandError, UsageError, quote, suggest_names
 
 #: How a new image with an old name is rolled out.
 _NEW_IMAGE = (

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.completion.names import STACK_LABEL
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
 from swarmlab.compose.networks import default_network

@@ -2,12 +2,12 @@
 
 import argparse
 
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.parser import (
     Parser,
     add_output,
     add_query,
 )
+from swarmlab.notation.errors import UsageError
 
 
 def ls_arguments(parser: Parser) -> None:

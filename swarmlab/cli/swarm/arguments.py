@@ -1,7 +1,7 @@
 """Flags of `swarmlab daemon` and of the swarm commands, named as docker's."""
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import Parser, add_connection, add_output, add_results, count, positive, span
+from swarmlab.cli.parser import Parser, add_connection, add_output, add_results
 from swarmlab.cli.run.arguments import (
     EXECUTOR_TEXT,
     EXECUTORS,
@@ -12,6 +12,7 @@ from swarmlab.cli.run.arguments import (
     add_queue,
     add_strategies,
 )
+from swarmlab.notation.numbers import count, positive, span
 
 _AVAILABILITIES = ("active", "pause", "drain")
 ROLES = ("worker", "manager")

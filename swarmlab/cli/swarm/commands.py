@@ -9,12 +9,13 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.connection.kubectl_commands import refuse_on_kubernetes
 from swarmlab.cli.connection.paths import daemon_socket
-from swarmlab.cli.exit_codes import Unreachable, UsageError
+from swarmlab.cli.exit_codes import Unreachable
 from swarmlab.cli.node.policy_warnings import warn_of_policy
 from swarmlab.cli.output.formats import format_instant, print_line, show_data
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.swarm.background import ensure_daemon
 from swarmlab.cli.swarm.settings import settings, show_join_command, show_unlock_key
+from swarmlab.notation.errors import UsageError
 
 #: Timeout of the client: longer than that of the process, which waits for a certificate and a first session.
 JOIN_SECONDS = 120.0

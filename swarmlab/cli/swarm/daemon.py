@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 from swarmlab.cli.connection.paths import state_directory
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import call_with_flags, labels
+from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
 from swarmlab.cli.swarm.background import LOG
+from swarmlab.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.daemon import DaemonConfig

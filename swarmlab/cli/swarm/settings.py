@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, update_spec
 from swarmlab.cli.connection.convergence import ProgressLine
-from swarmlab.cli.exit_codes import CommandError, UsageError
 from swarmlab.cli.output.formats import show_data
+from swarmlab.notation.errors import CommandError, UsageError
 from swarmlab.notation.key_values import read_bytes
 
 _REMEMBER = (

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, update_spec
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.top.state import ApplyMoves, PauseMoves, PlanMoves, Quit, SetAvailability, TopState, UserAction
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.terminal import printable
 from swarmlab.store import EMPTY, Snapshot, apply_changes
 

@@ -40,8 +40,7 @@ FORMATS = {
     "recording": "recording_trace",
     "kubernetes": "kubernetes",
     "docker": "docker_swarm",
-    # The parser of stack files shares its parsers of values with the flags of the command line.
-    "stack": "swarmlab.traces.formats.stack",
+    "stack": "stack",
     "usage": "usage_format",
 }
 STACK, USAGE = "stack", "usage"
@@ -80,8 +79,7 @@ class TraceReader(NamedTuple):
 @cache
 def find_reader(name: str) -> TraceReader:
     """Return the reader of a format."""
-    module = FORMATS[name]
-    found: TraceReader = import_module(module if "." in module else f"{__package__}.{module}").READERS[name]
+    found: TraceReader = import_module(f"{__package__}.{FORMATS[name]}").READERS[name]
     return found
 
 

@@ -1,4 +1,4 @@
-"""A stack file as a workload: the format `stack`, which the package `traces` finds by its name."""
+"""A stack file as a workload."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -9,12 +9,12 @@ import yaml
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import CommandError
 from swarmlab.compose.docker_form import IMAGE_LABEL
 from swarmlab.compose.service import NETWORKS_LABEL
 from swarmlab.compose.stack_file import Stack, load_document, parse_stack, stack_name
 from swarmlab.compose.yaml_document import Section
 from swarmlab.manager.rebalancer.rules import NODE_NETWORKS
+from swarmlab.notation.errors import CommandError
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
 from swarmlab.settings import REFUSED_KEYS
 from swarmlab.traces.cluster_objects import service_rules, task_kind

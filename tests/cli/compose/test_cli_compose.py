@@ -44,10 +44,11 @@ from swarmlab.api import (
     VolumeOptions,
     generic_amount,
 )
-from swarmlab.cli.completion.names import STACK_LABEL
-from swarmlab.cli.exit_codes import Exit, InvalidInput
+from swarmlab.api.service_labels import STACK_LABEL
+from swarmlab.cli.exit_codes import Exit, exit_of
 from swarmlab.compose.stack_file import FileSource, Stack, parse_stack, read_stack
 from swarmlab.compose.yaml_document import YamlDocument
+from swarmlab.notation.errors import InvalidInput
 from swarmlab.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
@@ -478,7 +479,7 @@ def test_bad_files(text: str, message: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         stack(text)
     assert str(caught.value).startswith(message)
-    assert caught.value.exit is Exit.INVALID
+    assert exit_of(caught.value) is Exit.INVALID
 
 
 @pytest.mark.parametrize(

@@ -18,9 +18,9 @@ from swarmlab.api import (
     ServiceSpec,
     TmpfsOptions,
 )
-from swarmlab.cli.exit_codes import InvalidInput
 from swarmlab.compose.stack_file import Stack, parse_stack, read_stack, stack_name
 from swarmlab.compose.yaml_document import YamlDocument
+from swarmlab.notation.errors import InvalidInput
 from swarmlab.notation.key_values import split_words
 
 

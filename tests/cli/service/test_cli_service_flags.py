@@ -47,11 +47,12 @@ from swarmlab.api import (
     UpdateOrder,
     VolumeOptions,
 )
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit, exit_of
 from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import create_arguments
 from swarmlab.cli.service.update import service_request
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
@@ -373,7 +374,7 @@ def test_bad_flags_name_the_flag_the_value_and_what_is_wanted(words: tuple[str, 
     with pytest.raises(UsageError) as caught:
         spec(*words)
     assert message in str(caught.value)
-    assert caught.value.exit is Exit.USAGE
+    assert exit_of(caught.value) is Exit.USAGE
 
 
 @pytest.mark.parametrize("text", ["much", "-x", "--5", "1.5"])

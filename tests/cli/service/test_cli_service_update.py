@@ -36,10 +36,10 @@ from swarmlab.api import (
     Ulimit,
     UpdateConfig,
 )
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import update_arguments
 from swarmlab.cli.service.update import updated_request, with_replicas
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.references import FileRequest, ServiceRequest
 
 GPU = GenericResource(discrete_resource_spec=DiscreteGenericResource("gpu", 1))

@@ -9,7 +9,6 @@ import pytest
 import yaml
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import create_arguments, update_arguments
 from swarmlab.cli.service.update import service_request, updated_request
@@ -18,6 +17,7 @@ from swarmlab.compose.yaml_document import YamlDocument
 from swarmlab.executors.docker.container import container_config
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.executors.template import context
+from swarmlab.notation.errors import UsageError
 from swarmlab.notation.references import ServiceRequest
 from swarmlab.settings import IGNORED_KEYS, REFUSED_KEYS, SERVICE_SETTINGS, ServiceSetting, SettingType
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab.plans import check_out_versions, create_plans
 from swarmlab.cli.laboratory.ab.sweeps import swept_workloads
 from swarmlab.cli.laboratory.ab.tables import print_report, print_sweep
@@ -25,6 +25,7 @@ from swarmlab.experiment.ab.sweep import SweepReport, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.experiment.backends import create_backend
+from swarmlab.notation.errors import UsageError
 
 if TYPE_CHECKING:
     from swarmlab.experiment.reports.run_series import RunSeries

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.ab.sweeps import SweptWorkload, parameter_points
-from swarmlab.cli.parser import labels, limits_of
+from swarmlab.cli.parser import limits_of
 from swarmlab.experiment.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
 from swarmlab.experiment.ab.trial import TrialPlan
 from swarmlab.experiment.runs import NO_COST, Arm, Run
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.key_values import labels
 from swarmlab.traces.sources import is_scenario, open_machines, open_trace
 
 if TYPE_CHECKING:

@@ -1,17 +1,8 @@
 """Flags of the benchmarks."""
 
-from swarmlab.cli.parser import (
-    Parser,
-    add_output,
-    add_results,
-    count,
-    percentage,
-    positive,
-    positive_seconds,
-    seed_count,
-    whole_number,
-)
+from swarmlab.cli.parser import Parser, add_output, add_results, seed_count
 from swarmlab.cli.run.arguments import EXECUTORS
+from swarmlab.notation.numbers import count, percentage, positive, positive_seconds, whole_number
 
 
 def _add_synthetic_cluster(parser: Parser, services: int) -> None:

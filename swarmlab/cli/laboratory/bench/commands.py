@@ -8,10 +8,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from swarmlab.cli.exit_codes import CommandError, UsageError
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
+from swarmlab.notation.errors import CommandError, UsageError
 from swarmlab.process.resources import read_peak_memory
 
 R = TypeVar("R")

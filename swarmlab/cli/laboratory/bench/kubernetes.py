@@ -7,11 +7,11 @@ import time
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.bench.commands import progress_printer, show_result
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts
 from swarmlab.cli.parser import call_with_flags
+from swarmlab.notation.errors import UsageError
 
 _COMMAND = "swarmlab bench kubernetes"
 #: {flag that not every case has: those that have it}

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict
 
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.output.formats import report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
+from swarmlab.notation.errors import UsageError
 from swarmlab.process.resources import count_processors
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ from swarmlab import api
 from swarmlab.bench.cluster import idle_service
 from swarmlab.bench.latency import StateTimes
 from swarmlab.cli.connection.client import is_heard_from
-from swarmlab.cli.exit_codes import CommandError
 from swarmlab.cli.laboratory.demo.commands import all_services_running, prepare, wait_until
 from swarmlab.cli.laboratory.demo.idle import idle_container
+from swarmlab.notation.errors import CommandError
 
 if TYPE_CHECKING:
     from swarmlab.local_cluster import EmbeddedCluster

@@ -4,10 +4,10 @@ import argparse
 
 from msgspec import structs
 
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.experiment.ab.planning import CLUSTER, SEEDS, WORKLOAD
+from swarmlab.notation.errors import UsageError
 
 #: The light workload gets so many times the seeds: its runs are short, and few of them differ.
 _LIGHT_FACTOR = 10

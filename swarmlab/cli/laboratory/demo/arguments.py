@@ -1,7 +1,8 @@
 """Flags of the `demo` commands."""
 
-from swarmlab.cli.parser import Parser, add_results, count
+from swarmlab.cli.parser import Parser, add_results
 from swarmlab.cli.run.arguments import EXECUTOR_TEXT, EXECUTORS
+from swarmlab.notation.numbers import count
 
 STRATEGIES = "spread,rebalance"
 

@@ -12,12 +12,12 @@ from swarmlab import api
 from swarmlab.api.value import MILLISECOND
 from swarmlab.bench.cluster import idle_service
 from swarmlab.cli.connection.client import is_heard_from, is_serving
-from swarmlab.cli.exit_codes import CommandError, UsageError
 from swarmlab.cli.laboratory.demo.arguments import STRATEGIES
 from swarmlab.cli.laboratory.demo.idle import idle_container, make_image
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.manager.moves import MOVE_FROM
+from swarmlab.notation.errors import CommandError, UsageError
 
 if TYPE_CHECKING:
     from swarmlab.local_cluster import EmbeddedCluster

@@ -7,11 +7,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api, strategy_search
-from swarmlab.cli.exit_codes import CommandError, Exit
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.evolve.arguments import API_BASE, MODEL
 from swarmlab.cli.laboratory.evolve.evaluate import task_of
 from swarmlab.cli.output.formats import progress_bar, show_names
 from swarmlab.experiment.runs import Arm
+from swarmlab.notation.errors import CommandError
 from swarmlab.process.resources import count_processors
 from swarmlab.strategy_search.evaluation import evaluate
 

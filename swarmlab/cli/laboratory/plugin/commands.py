@@ -15,12 +15,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.client import connect
 from swarmlab.cli.connection.paths import socket_path
-from swarmlab.cli.exit_codes import CommandError, Exit, Unreachable
+from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import print_line, show, show_data, show_names
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import labels, limits_of
+from swarmlab.cli.parser import limits_of
 from swarmlab.cli.strategy.commands import user_at_host
 from swarmlab.experiment.runs import OWN_FILES, CandidateLimits
+from swarmlab.notation.errors import CommandError
+from swarmlab.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.plugin import Catalog

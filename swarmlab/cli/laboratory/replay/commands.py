@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import Exit, InvalidInput
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.output.formats import format_instant, print_line, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import labels
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.shadow.commands import show_shadows
+from swarmlab.notation.errors import InvalidInput
+from swarmlab.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.experiment.replay import DecisionDifference, PlacementCount, ReplayResult

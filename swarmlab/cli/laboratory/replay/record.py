@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect
-from swarmlab.cli.exit_codes import CommandError, Exit
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.run.process_options import stop_event
+from swarmlab.notation.errors import CommandError
 
 if TYPE_CHECKING:
     from swarmlab.manager.recording import Frame

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import count_text, print_line, report_failures, show
 from swarmlab.cli.output.table import Column
+from swarmlab.notation.errors import UsageError
 
 if TYPE_CHECKING:
     from swarmlab.reproduce.openb_experiment import OpenbResult

@@ -5,13 +5,13 @@ from functools import partial
 
 from msgspec.structs import asdict
 
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import output_file, print_line, report_failures, show, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.experiment.reports.report_text import format_mean
+from swarmlab.notation.errors import UsageError
 from swarmlab.reproduce.frontier import (
     FRONTIER,
     FrontierRow,

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.experiment.results import make_results_directory
 from swarmlab.experiment.runs import RunResult
+from swarmlab.notation.errors import UsageError
 from swarmlab.reproduce.queue_experiment import (
     BATCH_RULES,
     GPU_RULES,

@@ -3,7 +3,7 @@
 import argparse
 
 from swarmlab.cli.connection.kube_flag import add_kube
-from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.sim.export import add_export
 from swarmlab.cli.parser import (
     Parser,
@@ -13,10 +13,9 @@ from swarmlab.cli.parser import (
     add_page,
     add_preemption_cost,
     add_results,
-    count,
-    positive,
-    span,
 )
+from swarmlab.notation.errors import UsageError
+from swarmlab.notation.numbers import count, positive, span
 
 
 def run_arguments(parser: Parser) -> None:

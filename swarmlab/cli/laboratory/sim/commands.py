@@ -8,12 +8,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from swarmlab.cli.exit_codes import Exit, InvalidInput, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.laboratory.sim.export import MetricsExport
 from swarmlab.cli.output.formats import output_file, print_line, progress_bar, report_failures, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import call_with_flags, labels, limits_of
+from swarmlab.cli.parser import call_with_flags, limits_of
+from swarmlab.notation.errors import InvalidInput, UsageError
+from swarmlab.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.experiment.runs import Run, RunResult

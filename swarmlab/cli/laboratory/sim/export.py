@@ -6,9 +6,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from swarmlab.cli.exit_codes import CommandError, Exit, UsageError
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
-from swarmlab.cli.parser import Parser, span
+from swarmlab.cli.parser import Parser
+from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.notation.numbers import span
 
 if TYPE_CHECKING:
     from swarmlab import api

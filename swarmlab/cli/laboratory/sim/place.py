@@ -6,10 +6,11 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.cli.exit_codes import Exit, suggest_names
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, progress_bar, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
+from swarmlab.notation.errors import suggest_names
 
 if TYPE_CHECKING:
     from swarmlab.traces.trace import Trace

@@ -6,10 +6,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from swarmlab.cli.exit_codes import Exit, InvalidInput
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, progress_bar, show_data
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
+from swarmlab.notation.errors import InvalidInput
 
 if TYPE_CHECKING:
     from swarmlab.traces import Trace
