@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import PULL_LABEL
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.compose.docker_form import IMAGE_LABEL
 from swarmlab.compose.parts import Volumes, read_files, read_lines, read_volumes
@@ -115,7 +116,7 @@ def _labels(section: Section, spec: api.ServiceSpec, declared: Declared) -> dict
     labels = {**spec.annotations.labels, STACK_LABEL: declared.stack, IMAGE_LABEL: section.text_at("image")}
     labels |= _network_labels(section, declared)
     if pull := section.word_at("pull_policy", _PULL_POLICIES):
-        labels.setdefault("swarmlab.pull", pull)
+        labels.setdefault(PULL_LABEL, pull)
     return labels | _affinity(section.get(AFFINITY), labels, declared)
 
 

@@ -184,7 +184,7 @@ def run_job(
     except LimitExceeded as error:
         return FailedRun(error=str(error), status=error.status)
     except EndlessPreemption as error:
-        return FailedRun(error=str(error), status="refused", never_ends=True)
+        return error.to_failed_run()
     except api.PluginError as error:
         return FailedRun(error=str(error), status="refused")
     except api.SwarmlabError as error:

@@ -168,7 +168,7 @@ def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
     try:
         return simulate(job.run, own=own)
     except EndlessPreemption as error:
-        return FailedRun(error=str(error), status="refused", never_ends=True)
+        return error.to_failed_run()
 
 
 def _to_result(report: TrialReport) -> ComparisonResult:

@@ -261,6 +261,10 @@ class FailedRun(api.Value, frozen=True, kw_only=True):
 class EndlessPreemption(api.PluginError):
     """A queue keeps preempting jobs, and none of them ends."""
 
+    def to_failed_run(self) -> FailedRun:
+        """Return the result that stands for the run in a comparison."""
+        return FailedRun(error=str(self), status="refused", never_ends=True)
+
 
 class Interrupted(KeyboardInterrupt):
     """The user interrupted a run. `outcome` is the result so far."""

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.daemon.executors import CONTAINERS
 from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.daemon.stored_logs import earlier_log
 from swarmlab.edges.disk import entry_log, make_directory, sync_directory
@@ -21,8 +22,6 @@ from swarmlab.node import NodeRecord
 from swarmlab.store import Snapshot, apply_entry
 
 _NODE_ID = "node-id"
-#: Marks a directory whose tasks are containers.
-_CONTAINERS = "containers"
 
 
 class EarlierState:
@@ -45,14 +44,14 @@ class EarlierState:
             sync_directory(nodes / folder.name)
         for file in sorted(nodes.glob(f"*/worker/{_NODE_ID}")):
             _save_record(file, manager)
-            if (self._state_dir / _CONTAINERS).exists():
-                (file.parent.parent / _CONTAINERS).touch(mode=0o600)
+            if (self._state_dir / CONTAINERS).exists():
+                (file.parent.parent / CONTAINERS).touch(mode=0o600)
             file.unlink()
 
     def delete(self) -> None:
         """Delete what was carried over, and leave the marker."""
         shutil.rmtree(self._state_dir / "workers", ignore_errors=True)
-        (self._state_dir / _CONTAINERS).unlink(missing_ok=True)
+        (self._state_dir / CONTAINERS).unlink(missing_ok=True)
         entry_log.write_marker(self._state_dir / "manager")
 
     def belongs_to(self, cluster_id: api.ClusterId) -> bool:
@@ -71,7 +70,7 @@ class EarlierState:
         try:
             make_directory(target)
             # The log is last, since the next start looks for it.
-            for name in ("workers", _CONTAINERS, "manager"):
+            for name in ("workers", CONTAINERS, "manager"):
                 if (self._state_dir / name).exists():
                     (self._state_dir / name).rename(target / name)
             sync_directory(self._state_dir)

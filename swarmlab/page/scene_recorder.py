@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import without_digest
 from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.kubernetes.store_labels import is_kubernetes
@@ -410,7 +411,7 @@ def _reservation(name: str, task: api.TaskSpec) -> PageService:
     reserved = task.resources.reservations if task.resources is not None else None
     return PageService(
         name=name,
-        image=task.container.image.partition("@")[0] if task.container is not None else "",
+        image=without_digest(task.container.image) if task.container is not None else "",
         cpus=reserved.nano_cpus if reserved is not None else 0,
         memory=reserved.memory_bytes if reserved is not None else 0,
     )

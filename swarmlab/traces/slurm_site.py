@@ -24,7 +24,6 @@ from swarmlab.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
 from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.trace import (
-    LISTED_IN_NOTE,
     NO_JOB,
     ONLY_FOR_SITES,
     TaskKind,
@@ -34,6 +33,7 @@ from swarmlab.traces.trace import (
     deduplicate_names,
     factorize,
     job_bounds,
+    join_names,
 )
 
 #: Remarks of the readers of logs that do not hold on a site.
@@ -200,10 +200,7 @@ class SiteBinding:
 
     def list_notes(self) -> list[str]:
         """Return what was assumed."""
-        return [
-            f"{note}: {', '.join(sorted(names)[:LISTED_IN_NOTE])}{', ...' * (len(names) > LISTED_IN_NOTE)}"
-            for note, names in self._notes.items()
-        ]
+        return [f"{note}: {join_names(sorted(names))}" for note, names in self._notes.items()]
 
     def _find_nodes(self, request: NodeRequest) -> set[int]:
         members = [self._having[PARTITIONS, name] for name in request.partitions]

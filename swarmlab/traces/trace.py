@@ -392,3 +392,9 @@ def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: 
     chosen = slice(None) if tasks is None else tasks
     columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch", "job", "curve")}
     return build_trace(**{**asdict(trace), **columns, **changes})
+
+
+def join_names(names: Iterable[str]) -> str:
+    """Return the first few names, for a note."""
+    unique = list(dict.fromkeys(names))
+    return ", ".join(unique[:LISTED_IN_NOTE]) + ", ..." * (len(unique) > LISTED_IN_NOTE)

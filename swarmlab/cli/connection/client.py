@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from swarmlab import api
+from swarmlab.api.images import without_digest
 from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
 from swarmlab.cli.connection.paths import socket_path
@@ -160,7 +161,7 @@ def place_words(task: api.Task, hostname: str) -> tuple[str, ...]:
 
 def image_of(spec: api.TaskSpec) -> str:
     """Return the image of the container without its digest; empty without a container."""
-    return spec.container.image.partition("@")[0] if spec.container is not None else ""
+    return without_digest(spec.container.image) if spec.container is not None else ""
 
 
 def newest_of_slots(tasks: Sequence[api.Task]) -> tuple[api.Task, ...]:

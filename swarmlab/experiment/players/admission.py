@@ -14,7 +14,15 @@ from swarmlab.experiment.repacking import empty_view, find_unplaceable
 from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host
 from swarmlab.traces import Trace
-from swarmlab.traces.trace import LISTED_IN_NOTE, STACK_SERVICES, UNIT_ADVICE, TaskKind, amounts, is_global, job_bounds
+from swarmlab.traces.trace import (
+    STACK_SERVICES,
+    UNIT_ADVICE,
+    TaskKind,
+    amounts,
+    is_global,
+    job_bounds,
+    join_names,
+)
 from swarmlab.traces.usage_curves import NO_CURVE
 
 
@@ -95,8 +103,9 @@ def find_rejected(
             mask[first:after] = True
             names.append(trace.jobs[job].name)
     if names:
-        listed = ", ".join(names[:LISTED_IN_NOTE]) + ", ..." * (len(names) > LISTED_IN_NOTE)
-        notes.append(f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({listed})")
+        notes.append(
+            f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({join_names(names)})"
+        )
         if any(trace.kinds[kind].max_replicas == 1 for kind in set(trace.kind[mask].tolist()) - set(refused)):
             notes[-1] += ". Each node of a job needs a machine of its own, unless the log is read with ?per=processor"
     return RejectedTasks(mask, notes, doubts)

@@ -13,7 +13,7 @@ from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.formats.slurm_conf_keys import SCHEDULING, list_unknown_keys
 from swarmlab.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
 from swarmlab.traces.machines import MAX_MACHINES, SLURM_SITE
-from swarmlab.traces.trace import LISTED_IN_NOTE, SkippedRows, Trace, TraceMachine, machine_trace
+from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine, join_names, machine_trace
 
 #: Labels with lists that commas separate.
 PARTITIONS, FEATURES, GPU_KINDS = "slurm.partitions", "slurm.features", "model"
@@ -46,8 +46,7 @@ def read_site(path: Path) -> Trace:
 
     def note(what: str, names: Iterable[str]) -> None:
         if listed := list(names):
-            shown = ", ".join(listed[:LISTED_IN_NOTE]) + ", ..." * (len(listed) > LISTED_IN_NOTE)
-            remarks.note(f"{path}: {what}: {len(listed):,} ({shown})")
+            remarks.note(f"{path}: {what}: {len(listed):,} ({join_names(listed)})")
 
     unknown_keys = dict.fromkeys(list_unknown_keys(records))
     note("keys that are misspelt, misplaced or not modelled", unknown_keys)

@@ -25,11 +25,12 @@ from swarmlab.traces.trace import (
     deduplicate_names,
     factorize,
     is_global,
+    join_names,
     merge_reports,
     with_columns,
 )
 from swarmlab.traces.usage.checks import check_times
-from swarmlab.traces.usage.coverage import UsageCoverage, join_names
+from swarmlab.traces.usage.coverage import UsageCoverage
 from swarmlab.traces.usage.owners import SeriesOwner, derive_owner, find_owners, tasks_by_name, to_valid_name
 from swarmlab.traces.usage.samples import SeriesName, UsageSamples
 from swarmlab.traces.usage.series import VALUE

@@ -1,25 +1,19 @@
 """Reports the services whose usage is missing, which would otherwise look idle."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import compress
 
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.traces.trace import LISTED_IN_NOTE, MOST_LOST, STACK_SERVICES, SkippedRows, Trace
+from swarmlab.traces.trace import MOST_LOST, STACK_SERVICES, SkippedRows, Trace, join_names
 from swarmlab.traces.usage.owners import SeriesOwner
 from swarmlab.traces.usage.samples import SeriesName, UsageSamples
 from swarmlab.traces.usage_curves import UNCHANGED
 
 _RESOURCES = "CPU", "memory"
-
-
-def join_names(names: Iterable[str]) -> str:
-    """Return the first few names, for a note."""
-    unique = list(dict.fromkeys(names))
-    return ", ".join(unique[:LISTED_IN_NOTE]) + ", ..." * (len(unique) > LISTED_IN_NOTE)
 
 
 class UsageCoverage:
