@@ -66,6 +66,9 @@ class ProcessPool:
             blocked = signal.pthread_sigmask(signal.SIG_BLOCK, _ENDING_SIGNALS)
             try:
                 self._pool.submit(int)  # The executor forks all processes at its first call.
+            except OSError as error:
+                self.close()  # Otherwise this process would wait at its exit for those that have started.
+                raise api.Precondition(f"cannot start {count} processes: {error.strerror}; try fewer --jobs") from error
             finally:
                 signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
 
@@ -326,12 +329,18 @@ def _run_in(folder: str, job: RunJob) -> JobResult:
     return run_job(job)
 
 
-def create_backend(name: str, jobs: int | None, workloads: Sequence[str] = ()) -> Backend[RunResult]:
-    """Create the backend "local" or "ray". `jobs` is its number of processes; None: one per processor."""
+def create_backend(
+    name: str, jobs: int | None, workloads: Sequence[str] = (), most_runs: int | None = None
+) -> Backend[RunResult]:
+    """Create the backend "local" or "ray". `jobs` is its number of processes; None: one per processor.
+
+    A pool forks all its processes at once, so it gets no more than the `most_runs` that can be under way together.
+    """
     if name == "ray":
         return RayBackend(jobs)
     count = jobs or count_processors()
     if count > 1:
+        count = min(count, most_runs or count)
         return ProcessPoolBackend(_run_in_pool, count, workloads=workloads, advice="; try fewer --jobs")
     backend: Backend[RunResult] = SerialBackend(lambda job: run_job(job, progress=backend.on_progress))
     return backend

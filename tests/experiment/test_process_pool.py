@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from swarmlab.cli.main import main
+from swarmlab.experiment import backends
 from swarmlab.experiment.candidate_process import fork_server
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="forks need Linux")
@@ -60,3 +62,27 @@ def test_the_server_for_plugins_stays_until_it_ends_or_does_not_suit(monkeypatch
         change()
         assert fork_server(confined=False) not in servers
         servers.append(fork_server(confined=False))
+
+
+def test_a_comparison_starts_no_more_processes_than_it_has_runs(monkeypatch):
+    sizes = []
+
+    def create_pool(execute, count, **_):
+        sizes.append(count)
+        return backends.SerialBackend(backends.run_job)
+
+    monkeypatch.setattr(backends, "ProcessPoolBackend", create_pool)
+    setting = ["--cluster", "2x4cpu/8GiB", "--workload", "poisson:rate=1/s,tasks=5"]
+    assert main(["ab", "--candidate", "binpack", "--seeds", "2", "--jobs", "1000", "--report-only", *setting]) == 0
+    assert sizes == [4]
+
+
+def test_a_pool_that_cannot_start_all_its_processes_ends_the_others():
+    program = (
+        "import resource\n"
+        "from swarmlab.experiment.backends import ProcessPool\n"
+        "resource.setrlimit(resource.RLIMIT_NOFILE, (24, 24))\n"
+        "ProcessPool(40)"
+    )
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    assert "cannot start 40 processes: Too many open files" in ended.stderr

@@ -86,7 +86,9 @@ def _run_trials(
 
     versions, trials, reports = check_out_versions(plans[0]), list[Trial](), list[TrialReport]()
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
-    backend = create_backend(options.backend or "local", options.jobs, [plan.setting.workload for plan in plans])
+    workloads = [plan.setting.workload for plan in plans]
+    most_runs = max(plan.seeds * len(plan.arms) for plan in plans)
+    backend = create_backend(options.backend or "local", options.jobs, workloads, most_runs)
     try:
         for place, plan in enumerate(plans):
             store = partial(folder.add, place) if folder else None
