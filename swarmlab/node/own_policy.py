@@ -13,7 +13,16 @@ from swarmlab.plugin import QUEUE_PREFIX, Host
 from swarmlab.plugin.hosting.caller import RULE_HOOKS
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.hook_implementations import CALLED_HOOKS, hooks_of
-from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, SHIPPED, Offers, is_file, raw_offers, split_spec
+from swarmlab.plugin.hosting.loading import (
+    DEFAULT_ALIASES,
+    DEFAULT_PLUGINS,
+    SHIPPED,
+    Catalog,
+    is_file,
+    raw_offers,
+    split_spec,
+    with_offers,
+)
 from swarmlab.plugin.hosting.validation import constructor_parameters
 
 
@@ -85,7 +94,7 @@ class OwnPolicy:
         defaults = [
             name
             for name in own.hooks.plugins
-            if name.removeprefix("default-") in DEFAULT_PLUGINS and name not in self._specs
+            if DEFAULT_ALIASES.get(name, name) in DEFAULT_PLUGINS and name not in self._specs
         ]
         plugins = tuple(name for name in own.hooks.plugins if name not in (queue, *defaults, *observers))
         files = {each.plugin: "" for each in own.hooks.usages}
@@ -140,17 +149,14 @@ class OwnPolicy:
             if name in (queue, *names) and name in (*wanted.files, *self._list_observers())
         ]
         plugins = {
-            QUEUE_PREFIX * (name == queue) + name: (own.hooks.plugins[name], specs.get(name, name)) for name in kept
+            (QUEUE_PREFIX + name if name == queue else name): (own.hooks.plugins[name], specs.get(name, name))
+            for name in kept
         }
         defaults = {
-            f"default-{name}" if name in plugins else name: own.catalog.plugins[name] for name in DEFAULT_PLUGINS
+            alias if name in plugins else name: own.catalog.plugins[name] for alias, name in DEFAULT_ALIASES.items()
         }
         classes = {one.name: (type(one), split_spec(spec)[0]) for one, spec in own.started_strategies if spec}
-        catalog = replace(
-            own.catalog,
-            strategies=Offers({**raw_offers(own.catalog.strategies), **classes}, "strategy"),
-            plugins=Offers({**raw_offers(own.catalog.plugins), **defaults, **plugins}, "plugin"),
-        )
+        catalog = with_offers(own.catalog, Catalog(strategies=classes, plugins=defaults | plugins))
         known = {
             key
             for name in (strategy, mover)

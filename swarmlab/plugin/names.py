@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL, WORKLOAD
+from swarmlab.plugin.groups import Group
 
 NameKind = Literal["service", "service label", "kind of task", "node", "node label", "resource"]
 #: Most names that are recorded for one plugin.
@@ -34,6 +35,11 @@ def find_stack(labels: Mapping[str, str]) -> str:
 def to_short_name(name: str, labels: Mapping[str, str]) -> str:
     """Return the name of a service within its stack: "web" for "shop_web"."""
     return name.removeprefix(f"{stack}_") if (stack := find_stack(labels)) else name
+
+
+def list_service_names(group: Group) -> tuple[str, str, str]:
+    """Return all that a term may call the service of a group: its id, its full name, and that within its stack."""
+    return group.service, group.service_name, to_short_name(group.service_name, group.labels)
 
 
 @lru_cache(1024)

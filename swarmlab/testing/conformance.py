@@ -15,7 +15,12 @@ from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Catalog, ClusterView, Group, Host, Move, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import require_hooks
-from swarmlab.plugin.hosting.loading import Offers, load_installed, load_plugin, load_strategy_class, raw_offers
+from swarmlab.plugin.hosting.loading import (
+    load_installed,
+    load_plugin,
+    load_strategy_class,
+    with_offers,
+)
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.testing.cases import Case, service_name
@@ -71,8 +76,7 @@ class StrategyUnderTest(NamedTuple):
         named = {name: (plugin, name) for plugin, name in (load_plugin(spec, catalog) for spec in plugins)}
         for name, (plugin, _) in named.items():
             require_hooks(plugin, name)
-        strategies = Offers({**raw_offers(catalog.strategies), chosen.name: (chosen, origin)}, "strategy")
-        known = Catalog(strategies, Offers({**raw_offers(catalog.plugins), **named}, "plugin"))
+        known = with_offers(catalog, Catalog(strategies={chosen.name: (chosen, origin)}, plugins=named))
         return cls(chosen.name, tuple(named), parameters, known, ([], []), {}, {}, {})
 
     def without_hosts(self) -> "StrategyUnderTest":

@@ -72,6 +72,7 @@ from swarmlab.plugin.hosting.loading import (
     load_strategy_class,
     split_spec,
 )
+from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.result_forms import CONVERSIONS, check_type, to_moves
@@ -351,7 +352,7 @@ def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") ->
             for name in members_of(Strategy)
             if (own := getattr(cls, name)) is not getattr(Strategy, name)
         },
-        plain=tuple(name for name in members_of(Strategy) if getattr(getattr(cls, name), "is_plain", False)),
+        plain=tuple(name for name in members_of(Strategy) if has_plain_form(getattr(cls, name))),
         origin=origin,
         source=source,
         usage=inspect_hooks(cls, origin if source else ""),

@@ -9,6 +9,7 @@ from swarmlab.manager.rebalancer.proposer_rules import create_view
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.standstill import MOST_NOTES, to_automatic_reason
 from swarmlab.plugin import Host, MoveRules, ServiceView, Strategy, TaskView, Trigger
+from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import NOT_REPLICATED
 
@@ -34,8 +35,10 @@ def explain_hidden_moves(
     `has_refusals`: the last plan has refused moves, which have their own note.
     """
     source, checks, rules = proposer.source, MoveChecks(context), _LiftedRules()
-    is_plain = getattr(source.rebalance if isinstance(source, Strategy) else source, "is_plain", False)
-    for _ in range(MOST_NOTES * is_plain):
+    is_plain = has_plain_form(source.rebalance) if isinstance(source, Strategy) else source.is_plain
+    if not is_plain:
+        return
+    for _ in range(MOST_NOTES):
         view = create_view(context, host, checks.rules)
         view.set_move_rules(rules)
         try:

@@ -13,7 +13,7 @@ from swarmlab.plugin import (
     ResolvedTerm,
     Term,
 )
-from swarmlab.plugin.names import find_stack, to_short_name
+from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
 from swarmlab.store import Snapshot
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.
@@ -144,7 +144,7 @@ class AffinityIndex:
         binding = [self.resolve_term(plugin, term, group.service) for plugin, term in own]
         if self._by_target and group.service:
             by_owner: dict[api.ServiceId, list[PluginTerm]] = {}
-            names = group.service, group.service_name, to_short_name(group.service_name, group.labels)
+            names = list_service_names(group)
             targets: list[_Target] = [*dict.fromkeys(names), *group.labels.items()]
             for target in targets:
                 for owner, terms in self._by_target.get(target, {}).items():

@@ -53,7 +53,7 @@ from swarmlab.plugin.hosting.validation import (
     validate_speed,
     validate_terms,
 )
-from swarmlab.plugin.names import record_name, to_short_name
+from swarmlab.plugin.names import list_service_names, record_name
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
@@ -123,9 +123,12 @@ class HookCalls:
         results = self._call_hooks(filters, "swarmlab_filter", validate_refusals, group, view)
         found = tuple(refusals for _, several in results for refusals in several)
         if group.arrived and any(each.is_timed for each in found) and (waited := view.now - group.arrived) < LAST_RETRY:
-            at = api.Instant(view.now + max(FIRST_RETRY, waited // 20))
-            self.retry_at = min(at, self.retry_at or at)
+            self._request_round(view.now + max(FIRST_RETRY, waited // 20))
         return found
+
+    def _request_round(self, at: float) -> None:
+        """Set `retry_at`, unless an earlier round is requested."""
+        self.retry_at = api.Instant(int(min(at, self.retry_at or at)))
 
     def limit(self, group: Group, view: ClusterView) -> tuple[Limit, ...]:
         """Return the limits of all plugins for the group, in their order."""
@@ -287,8 +290,8 @@ def _select_terms(group: Group, given: object, nodes: int, plugin: str) -> tuple
         record_name("service label", term.label[0])
         for key in (term.domain, re.split("[=!]", term.node)[0].strip()):
             record_name("node label", key.lower() not in NODE_KEYS and key)
-    names = "", group.service, group.service_name, to_short_name(group.service_name, group.labels)
-    return tuple(term for term in terms if term.owner in names)
+    names = list_service_names(group)
+    return tuple(term for term in terms if not term.owner or term.owner in names)
 
 
 def _join_scores(results: Iterable[tuple[str, Scores]]) -> Iterable[Scores]:

@@ -14,7 +14,7 @@ import pluggy
 from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
-from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, is_plain, list_arguments, to_column_hook
+from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, has_plain_form, is_plain, list_arguments, to_column_hook
 from swarmlab.plugin.hosting.queue_runner import QueueRunner
 from swarmlab.plugin.hosting.queue_state import NEEDS_DECLARATION
 from swarmlab.plugin.hosting.validation import (
@@ -53,7 +53,7 @@ class HookFunction(NamedTuple):
     @property
     def is_plain(self) -> bool:
         """Whether its author has written it in the plain form."""
-        return getattr(self.function, "is_plain", False)
+        return has_plain_form(self.function)
 
 
 def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:

@@ -418,7 +418,7 @@ class Host(HookCalls):
             self._quick_retries = self._quick_retries + 1 if plan.retry_at - view.now < api.MILLISECOND else 0
             if self._quick_retries > MOST_QUICK_TURNS:
                 raise InvalidResult(f"retry_at was less than 1 ms ahead {MOST_QUICK_TURNS:,} times; it is nanoseconds")
-            self.retry_at = api.Instant(int(min(plan.retry_at, self.retry_at or plan.retry_at)))
+            self._request_round(plan.retry_at)
         return plan
 
     def think(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:

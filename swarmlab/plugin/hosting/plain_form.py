@@ -64,6 +64,11 @@ def is_plain(hook: str, arguments: Iterable[str]) -> bool:
     return has_needed and names <= set(PLAIN_ARGUMENTS.get(hook, ()))
 
 
+def has_plain_form(function: object) -> bool:
+    """Return whether a loaded hook or method stands for one that its author has written in the plain form."""
+    return getattr(function, "is_plain", False)
+
+
 def to_column_hook(hook: str, function: Callable[..., Any], plugin: str) -> Callable[..., Any]:
     """Return the implementation over columns for a plain one."""
     call = getattr(PlainCalls(function, list_arguments(function), plugin), hook.removeprefix("swarmlab_"))
@@ -86,9 +91,9 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
     """Let a method that is plain, or that takes only some of the arguments `columns`, also take exactly these."""
     method = getattr(cls, name)
     names = list_arguments(method)[1:]
-    has_plain_form = is_plain(name, names)
+    is_plain_method = is_plain(name, names)
     is_short = set(names) < set(columns) and len(inspect.signature(method).parameters) <= len(columns)
-    if not (has_plain_form or is_short):
+    if not (is_plain_method or is_short):
         return
 
     @wraps(method)
@@ -96,7 +101,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
         arguments = dict(zip(columns, given, strict=False))
         if len(given) != len(columns) or not isinstance(arguments["view"], ClusterView):
             return method(self, *given, **named)  # The author calls it.
-        if not has_plain_form:
+        if not is_plain_method:
             return method(self, *map(arguments.__getitem__, names))
         calls = PlainCalls(
             method.__get__(self), names, self.name, vars(self).setdefault(f"_{name}_reader", ViewReader())
@@ -104,7 +109,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
         arguments.pop("nodes", None)
         return getattr(calls, name)(**arguments, options={})
 
-    vars(adapted).update(is_plain=has_plain_form, __signature__=inspect.signature(getattr(Strategy, name)))
+    vars(adapted).update(is_plain=is_plain_method, __signature__=inspect.signature(getattr(Strategy, name)))
     setattr(cls, name, adapted)
 
 

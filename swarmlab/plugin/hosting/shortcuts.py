@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
+from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.strategy import Strategy, is_node_local
 
 
@@ -37,12 +38,12 @@ def places_in_order(cls: type[Strategy]) -> bool:
 def places_singly(cls: type[Strategy]) -> bool:
     """Return `Strategy.places_singly` of the class that defines its `place`."""
     owner = next(vars(base) for base in cls.__mro__ if "place" in vars(base))
-    return owner.get("places_singly") is True or getattr(cls.place, "is_plain", False)
+    return owner.get("places_singly") is True or has_plain_form(cls.place)
 
 
 def needs_single_tasks(cls: type[Strategy]) -> bool:
     """Return whether the strategy has a plain `place`, or a `score` that may change with any task."""
-    return getattr(cls.place, "is_plain", False) or (cls.score is not Strategy.score and not is_node_local(cls))
+    return has_plain_form(cls.place) or (cls.score is not Strategy.score and not is_node_local(cls))
 
 
 def is_static_plugin(plugin: object) -> bool:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.hook_calls import HookCalls
+from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.shortcuts import find_changing, needs_single_tasks, places_singly
 from swarmlab.plugin.hosting.validation import call_located, validate_plan
 from swarmlab.plugin.strategy import Strategy
@@ -62,7 +63,7 @@ class StepwisePlanner:
         self._has_changing_scores = self._is_singly and bool(
             needs_single_tasks(type(strategy)) or find_changing(hooks.scorers, hooks)
         )
-        self._has_plain_method = any(getattr(each, "is_plain", False) for each in (strategy.place, strategy.score))
+        self._has_plain_method = any(has_plain_form(each) for each in (strategy.place, strategy.score))
         self._retries: list[int | float | None] = []
 
     def plan(self, groups: Sequence[Group], view: ClusterView) -> Plan:

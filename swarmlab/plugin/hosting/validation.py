@@ -29,7 +29,7 @@ from swarmlab.plugin.decisions import (
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, adapt_method
+from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
 from swarmlab.plugin.hosting.result_forms import (
     check_type,
     describe_type,
@@ -436,11 +436,7 @@ def _is_one_integer(array: Any) -> bool:
 
 def call_located(function: Callable[..., _T], *arguments: Any) -> _T:
     """Return the result of a hook or method. The plain form checks results within the call, so this adds the line."""
-    return (
-        validate_result(function, function, *arguments)
-        if getattr(function, "is_plain", False)
-        else function(*arguments)
-    )
+    return validate_result(function, function, *arguments) if has_plain_form(function) else function(*arguments)
 
 
 def validate_result(function: object, check: Callable[..., _T], *arguments: Any) -> _T:
