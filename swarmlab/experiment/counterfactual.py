@@ -12,8 +12,7 @@ from swarmlab import api
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.mirrored_moves import repeat_settings
-from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.manager.rebalancer.state import RESOURCE_ID
+from swarmlab.manager.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig, UsageFrame
 from swarmlab.manager.recording.history import RecordedHistory
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, reservations
@@ -219,7 +218,7 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
         yield pod
     if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind == RUN_TIMES_KIND):
         return
-    if isinstance(new, api.Resource) and new.id == RESOURCE_ID:
+    if isinstance(new, api.Resource) and new.id == REBALANCER_STATE:
         yield from repeat_settings(before, after, target)
         return
     present: api.StoreObject | None = target.get(type(new), new.id)

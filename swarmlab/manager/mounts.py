@@ -6,7 +6,7 @@ from posixpath import normpath
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.mount_sources import ENGINE_SOCKETS, WITHOUT_DATA, is_bound_volume
+from swarmlab.api.mount_sources import ENGINE_SOCKETS, WITHOUT_DATA, find_driver, find_source, is_bound_volume
 from swarmlab.kubernetes.pod_mounts import VOLUME_KIND
 from swarmlab.plugin.move_rules import is_below
 
@@ -62,12 +62,12 @@ class MountedData(NamedTuple):
 def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
     """Yield the mounts of the spec that have data."""
     for mount in spec.container.mounts if spec.container is not None else ():
-        kind, source, is_local = mount.type.name.lower(), mount.source, mount.type != api.MountType.CLUSTER
-        driver = (mount.volume_options.driver_config if mount.volume_options is not None else None) or api.Driver()
+        kind, is_local = mount.type.name.lower(), mount.type != api.MountType.CLUSTER
+        source, driver = find_source(mount), find_driver(mount)
         if mount.type in (api.MountType.TMPFS, api.MountType.NPIPE) or driver.options.get("type") == "tmpfs":
             continue
         if is_bound_volume(driver):
-            kind, source = "bind", driver.options.get("device", "")
+            kind = "bind"
         elif driver.options.get("type") in _NETWORK_TYPES or any(part in driver.name for part in _NETWORK_DRIVERS):
             is_local = bool(_OWN_SERVER.search(f"{driver.options.get('o', '')},{driver.options.get('device', '')}"))
         without_data = (*WITHOUT_DATA, *ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))

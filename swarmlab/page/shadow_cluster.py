@@ -10,7 +10,8 @@ from swarmlab import api
 from swarmlab.manager.meter import NodeLoads
 from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.mirrored_moves import repeat_settings
-from swarmlab.manager.rebalancer.state import EXTENSION_ID, RESOURCE_ID
+from swarmlab.manager.moves import REBALANCER_STATE
+from swarmlab.manager.rebalancer.state import EXTENSION_ID
 from swarmlab.manager.recording.frames import (
     AnyFrame,
     CommitFrame,
@@ -68,7 +69,7 @@ class ShadowCluster:
         self.cluster.add_images(change.object for change in changes if isinstance(change.object, api.Task))
         actions: list[api.Action] = []
         for change in changes:
-            if change.object.id == RESOURCE_ID:
+            if change.object.id == REBALANCER_STATE:
                 actions += repeat_settings(before, view, self.cluster.view)
             elif change.object.id != EXTENSION_ID and (action := self._mirrored(change)) is not None:
                 actions.append(action)

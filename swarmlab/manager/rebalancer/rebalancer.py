@@ -36,6 +36,7 @@ from swarmlab.component import Effect, Event, Proposed, Record, TimerFired
 from swarmlab.manager.moves import (
     ORCHESTRATOR,
     REBALANCER,
+    REBALANCER_STATE,
     MoveBegun,
     MoveEnded,
     MovesQueued,
@@ -50,7 +51,7 @@ from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
 from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
 from swarmlab.manager.rebalancer.room import RoomPlans
 from swarmlab.manager.rebalancer.settings import format_settings
-from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.task_states import has_stopped
@@ -193,7 +194,7 @@ class Rebalancer:
                         term.triggers.apply_task_change(change)
                     if _ended(change):
                         yield from automatic.on_task_ended(task, now)
-                case api.Resource() as resource if resource.id == RESOURCE_ID:
+                case api.Resource() as resource if resource.id == REBALANCER_STATE:
                     has_state = True
                 case changed:
                     has_nodes |= isinstance(changed, api.Node)

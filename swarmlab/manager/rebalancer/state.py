@@ -24,7 +24,6 @@ from swarmlab.store import Snapshot
 #: Kind of the object. The ids are the same in every cluster, so the object cannot be created twice.
 KIND = "swarmlab.rebalancer"
 EXTENSION_ID = api.ExtensionId("swarmlabrebalancer0000000")
-RESOURCE_ID = REBALANCER_STATE
 #: The most plans on record.
 PLANS = 10
 #: The most moves on record, however long the window is.
@@ -196,13 +195,13 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
 
 def load_state(view: Snapshot) -> RebalancerState:
     """Load the state from the store; the defaults if there is none. A state that is not valid halts the rebalancer."""
-    found = view.get(api.Resource, RESOURCE_ID)
+    found = view.get(api.Resource, REBALANCER_STATE)
     if found is None or found.payload is None:
         return RebalancerState()
     try:
         return _decode(found.payload.value)
     except msgspec.DecodeError as error:
-        return RebalancerState(halted=f"its state in resource {RESOURCE_ID} cannot be decoded: {error}")
+        return RebalancerState(halted=f"its state in resource {REBALANCER_STATE} cannot be decoded: {error}")
 
 
 @lru_cache(4)
@@ -224,7 +223,7 @@ def find_move_of(view: Snapshot, task: api.Task) -> MoveRecord | None:
 
 def encode_state(view: Snapshot) -> bytes:
     """Return the state as `restore_state` reads it; empty if there is none."""
-    found = view.get(api.Resource, RESOURCE_ID)
+    found = view.get(api.Resource, REBALANCER_STATE)
     return found.payload.value if found is not None and found.payload is not None else b""
 
 
@@ -261,7 +260,7 @@ def state_changes(view: Snapshot, change: Callable[[RebalancerState], Rebalancer
     if after == before:
         return api.Changes()
     payload = api.AnyValue(type_url=KIND, value=msgspec.json.encode(after))
-    found = view.get(api.Resource, RESOURCE_ID)
+    found = view.get(api.Resource, REBALANCER_STATE)
     if found is not None:
         return api.Changes.atomic(api.Update(replace(found, payload=payload)))
     actions: list[api.Action] = []
@@ -270,7 +269,7 @@ def state_changes(view: Snapshot, change: Callable[[RebalancerState], Rebalancer
         actions.append(
             api.Create(api.Extension(id=EXTENSION_ID, annotations=api.Annotations(KIND), description=described))
         )
-    resource = api.Resource(id=RESOURCE_ID, annotations=api.Annotations("state"), kind=KIND, payload=payload)
+    resource = api.Resource(id=REBALANCER_STATE, annotations=api.Annotations("state"), kind=KIND, payload=payload)
     return api.Changes.atomic(*actions, api.Create(resource))
 
 

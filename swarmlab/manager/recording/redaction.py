@@ -10,8 +10,7 @@ from swarmlab import api
 from swarmlab.api.mount_sources import is_bound_volume
 from swarmlab.manager.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.manager.mounts import find_own_name
-from swarmlab.manager.moves import PROMISE_KIND
-from swarmlab.manager.rebalancer.state import RESOURCE_ID
+from swarmlab.manager.moves import PROMISE_KIND, REBALANCER_STATE
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
 
 T = TypeVar("T", bound=api.StoreObject)
@@ -86,7 +85,7 @@ class Redactor:
                 redacted = _redact_network(original)
             case api.Volume():
                 redacted = replace(original, spec=replace(original.spec, driver=_without_options(original.spec.driver)))
-            case api.Resource() if original.id == RESOURCE_ID or original.kind in (RUN_TIMES_KIND, PROMISE_KIND):
+            case api.Resource() if original.id == REBALANCER_STATE or original.kind in (RUN_TIMES_KIND, PROMISE_KIND):
                 pass
             case api.Resource() if original.payload is not None:
                 redacted = replace(original, payload=api.AnyValue(original.payload.type_url))

@@ -159,9 +159,7 @@ class SchedulingRound:
         if not self._host.hooks.gangs:
             return False
         group = to_group(f"gang:{task.id}", task, self._snapshot.service(task.service_id), count)
-        stopping = (
-            each.id for each in self._snapshot.tasks_of(task.service_id) if occupies_node(each) and not is_active(each)
-        )
+        stopping = _list_stopping(self._snapshot.tasks_of(task.service_id))
         return bool(self._host.gang(group)) and self._view.without_tasks(stopping).total_room(group) < count
 
     def _return_to_data(self, task: api.Task) -> bool:
@@ -194,11 +192,10 @@ class SchedulingRound:
 
     def _awaits_node(self, group: Group, node: api.Node, place: int) -> bool:
         """Return whether the node takes the group once its stopping tasks have ended, or it is connected again."""
-        stopping = [task for task in self._snapshot.tasks_on(node.id) if occupies_node(task) and not is_active(task)]
+        stopping = _list_stopping(self._snapshot.tasks_on(node.id))
         # Such a task holds its resources and ports, but no longer counts. So its removal is only about those.
         lacks_room = any(
-            each.mask[place] and each.kind == "room"
-            for each in self._view.without_tasks(task.id for task in stopping).refusals(group)
+            each.mask[place] and each.kind == "room" for each in self._view.without_tasks(stopping).refusals(group)
         )
         is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
         may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
@@ -616,6 +613,11 @@ class SchedulingRound:
                 **result,
             )
         )
+
+
+def _list_stopping(tasks: Iterable[api.Task]) -> list[api.TaskId]:
+    """Return the tasks that are to stop, and still hold their room."""
+    return [task.id for task in tasks if occupies_node(task) and not is_active(task)]
 
 
 def _with_label(task: api.Task, key: str, value: str) -> api.Task:

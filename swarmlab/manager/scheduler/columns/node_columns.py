@@ -30,6 +30,7 @@ from swarmlab.manager.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.manager.scheduler.columns.node_traits import TraitColumns
 from swarmlab.manager.scheduler.columns.service_index import PodServiceIndex
 from swarmlab.manager.task_states import SlotKey, tasks_at
+from swarmlab.plugin import FAILURES
 from swarmlab.store import Snapshot
 
 K = TypeVar("K")
@@ -86,8 +87,6 @@ class CopyOnWriteCounters(Generic[K]):
 
 #: How long failures of tasks count. Source: SwarmKit `nodeinfo.go`, monitorFailures.
 FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
-#: From this number of failures on, a node is the last choice and an event is recorded. Source: SwarmKit, maxFailures.
-FAILURES = 5
 #: Most values that one version of the store takes over from the earlier ones; see `NodeColumns.node_cache`.
 MAX_CACHED = 64
 
