@@ -115,14 +115,14 @@ class BalancePlan:
         """Return the branch after the moves that lower the cost by measured usage."""
         price = self._move_price
         sources = load.usable if self._is_uneven(branch) else load.find_sources(price / 2)
-        for is_exact in (False, True) if sources.any() and (plans := self._movable_plans(branch, sources)) else ():
-            search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
-            search.relieve(price, MOVE_PRICE if self._rules.stop else price)
-            if not search.is_refused:
-                break
-        return reduce(
-            self._with_numbers, (plan for plan in self._plans.values() if plan.numbers is not plan.start), branch
-        )
+        if sources.any() and (plans := self._movable_plans(branch, sources)):
+            for is_exact in (False, True):
+                search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
+                search.relieve(price, MOVE_PRICE if self._rules.stop else price)
+                if not search.is_refused:
+                    break
+        changed = (plan for plan in self._plans.values() if plan.numbers is not plan.start)
+        return reduce(self._with_numbers, changed, branch)
 
     def _with_numbers(self, branch: ClusterView, plan: ServicePlan) -> ClusterView:
         """Return the branch with the plan's number of tasks on each node."""
@@ -137,8 +137,10 @@ class BalancePlan:
         """Return the result of a fast search, or of an exact one if the host refuses that."""
         if not plans:
             return None
-        found = run(search := BalanceSearch(plans, branch, self._room, is_exact=False))
-        found = run(BalanceSearch(plans, branch, self._room, is_exact=True)) if search.is_refused else found
+        search = BalanceSearch(plans, branch, self._room, is_exact=False)
+        found = run(search)
+        if search.is_refused:
+            found = run(BalanceSearch(plans, branch, self._room, is_exact=True))
         return found if found is None or self._room is None else reduce(self._with_numbers, plans, found)
 
     @cached_property
@@ -343,7 +345,7 @@ class BalancePlan:
         return self._search(self._movable_plans(branch), branch, BalanceSearch.level_services)
 
     def _is_uneven(self, branch: ClusterView) -> bool:
-        moving = (plan for plan in self._plans.values() if plan.settles and plan.numbers.max() > plan.is_flat)
+        moving = (plan for plan in self._plans.values() if plan.settles and plan.may_be_uneven)
         return any(not _is_level(branch, plan.group) and plan.skew.excess(plan.numbers) for plan in moving)
 
     def build(self) -> Moves:

@@ -196,6 +196,11 @@ class ServicePlan:
         """Whether all tasks have a node and a slot of their own, and may move."""
         return not (self.tasks.pending or self.tasks.doubled or self.forbidden)
 
+    @property
+    def may_be_uneven(self) -> bool:
+        """Whether it has enough tasks to be uneven. Without domains to spread over, that takes two on one node."""
+        return bool(np.count_nonzero(self.numbers > 1 if self.is_flat else self.numbers))
+
     def count_staying(self, node: int) -> int:
         """Return how many of the tasks that the node has at the start may not leave it."""
         tasks: int = self.start.item(node)
@@ -254,9 +259,11 @@ class ServicePlan:
 
     def moves(self) -> Iterator[tuple[TaskView, int, int]]:
         """Yield each task that moves, with its source and target: those of the fullest nodes first."""
+        if self.chosen:
+            yield from self.chosen
+            return
         gone, ids = dict[int, int](), self._state.nodes.ids
-        yield from self.chosen
-        for source, target in () if self.chosen else self.match_steps(self.start, self.numbers):
+        for source, target in self.match_steps(self.start, self.numbers):
             gone[source] = gone.get(source, 0) + 1
             yield self.tasks.movable(ids[source])[gone[source] - 1], source, target
 
@@ -310,9 +317,9 @@ class ServicePlan:
         return self._distribution._replace(low=low, high=high, others=others, limits=limits)
 
     def _is_level(self) -> bool:
-        if self.is_flat and not np.count_nonzero(self.numbers > 1):
-            return True
-        return self.is_flat and bool(not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
+        if not self.is_flat:
+            return False
+        return bool(not self.may_be_uneven or not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
 
     def _balance(self, distribution: ServiceDistribution) -> Ints:
         """Return the balanced numbers. No more tasks leave a node than may move."""

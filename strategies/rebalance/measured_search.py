@@ -98,7 +98,9 @@ class MeasuredSearch(BalanceSearch):
             problem.rules = [rule for rule in problem.rules if rule.form != "square" or rule.tier is not None]
             counts = self._descend(counts, heights)
         self._adopt(np.add.reduceat(counts, np.flatnonzero(np.diff(owners, prepend=-1)), axis=1))
-        for at in () if self.is_refused else np.flatnonzero((counts != home).any(axis=0)).tolist():
+        if self.is_refused:
+            return
+        for at in np.flatnonzero((counts != home).any(axis=0)).tolist():
             plan, tasks = plans[owners[at]], self._groups[at].tasks
             steps = plan.match_steps(home[:, at].astype(np.int64), counts[:, at].astype(np.int64))
             plan.chosen += ((tasks[source].pop(0), source, target) for source, target in steps)

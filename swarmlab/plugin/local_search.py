@@ -141,7 +141,9 @@ class LocalSearch:
             return float(prices.min()), int(prices.argmin())
 
         least = state.problem.price / 2 if heights else 0.0
-        for _ in range(0 if heights and self._is_even_enough() else IDLE):
+        if heights and self._is_even_enough():
+            return False
+        for _ in range(IDLE):
             gaining = []
             for cells in islice(sets, SETS if self.steps > 0 else 0):
                 if (price := find_best(cells)[0]) < -least:

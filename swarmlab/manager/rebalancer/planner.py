@@ -126,7 +126,7 @@ class _PlanDraft:
 
     def add_proposer(self, proposer: MoveProposer) -> Moves:
         """Add the moves of a proposer, and return its first answer."""
-        context, host, earlier = self._context, self._host, self.accepted
+        context, host = self._context, self._host
         moved = {move.task: _MOVED_ALREADY for move in self.moves}
         resting = {move.task: RESTING for move in self._postponed}
         rules = ProposerRules(context, self.checks, {**self._excluded, **moved, **resting})
@@ -135,12 +135,25 @@ class _PlanDraft:
         # The placement cannot undo moves that make room: the waiting tasks take that room.
         aims = {proposer.aim, host.strategy.aim}
         agrees = "none" in aims or aims in ({"spread"}, {"pack"}) or not _chooses_nodes(type(host.strategy))
-        placing = None if agrees or earlier or context.trigger.waiting else host.strategy
-        first, before = host.rebalance(view, context.trigger, proposer), self.moves
-        refused = self._add(first.moves, placing)
+        placing = None if agrees or self.accepted or context.trigger.waiting else host.strategy
+        first = host.rebalance(view, context.trigger, proposer)
         has_budget = MoveBudget(context.state.made, context.state.settings, context.now).moves_left > len(moved)
         # `plan_room` needs all moves or none, and plans again by itself.
-        for _ in range(MOST_CALLS - 1 if has_budget and not (first.again or context.trigger.waiting) else 0):
+        is_final = not (first.again or context.trigger.waiting)
+        if has_budget and is_final:
+            self._add_with_retries(first, proposer, view, rules, placing)
+        else:
+            self._add(first.moves, placing)
+        self.movable_at.append(rules.next_movable)
+        return first
+
+    def _add_with_retries(
+        self, first: Moves, proposer: MoveProposer, view: SchedulerView, rules: ProposerRules, placing: Strategy | None
+    ) -> None:
+        """Add the first answer. While nothing useful of an answer passes, hide its refused moves and ask again."""
+        before, earlier = self.moves, self.accepted
+        refused = self._add(first.moves, placing)
+        for _ in range(MOST_CALLS - 1):
             # Half of a swap may make the balance worse, and the next plan would undo it.
             staying = {move.source for move in refused if api.to_reason(move.why).code != "budget"}
             is_torn = proposer.aim == "spread" and any(move.to in staying for move in self.accepted[len(earlier) :])
@@ -150,9 +163,8 @@ class _PlanDraft:
                 break
             self.moves, self.accepted = before, earlier
             # A plugin process keeps what it has read from a view.
-            refused = self._add(host.rebalance(view.after(Moves()), context.trigger, proposer).moves, placing)
-        self.movable_at.append(rules.next_movable)
-        return first
+            answer = self._host.rebalance(view.after(Moves()), self._context.trigger, proposer)
+            refused = self._add(answer.moves, placing)
 
     def _add(self, proposed: Iterable[Move], placing: Strategy | None) -> list[Move]:
         """Add those of the moves that pass the checks together with the earlier ones. Return the refused ones."""

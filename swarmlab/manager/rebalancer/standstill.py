@@ -14,7 +14,7 @@ from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.task_states import is_live, waits_for_room
-from swarmlab.plugin import WINDOW, Flags, Move, Moves, Refusals
+from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.nodes import OVERLOADED
 
@@ -110,26 +110,25 @@ class StandstillNotes:
         view = self._view
         waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_room(task)} & view.services.keys()
         for group in map(view.group_of, sorted(waiting)[:MOST_WAITING]):
-            fixed = np.any([each.mask for each in view.refusals(group) if each.is_fixed], axis=0)
-            for move in (
-                ()
-                if view.capacity(group).any()
-                else self._list_moves(np.flatnonzero(view.nodes.ready & ~fixed).tolist())
-            ):
-                targets = (
-                    self._find_targets(move) if view.without_tasks([move.task]).capacity(group).any() else np.zeros(0)
-                )
-                ends = (
-                    Moves(moves=(replace(move, to=view.nodes.ids[at]),)) for at in targets.nonzero()[0][:MOST_REASONS]
-                )
-                if any(view.after(end).capacity(group).any() for end in ends):
-                    why, other = (
-                        to_automatic_reason(self._checks.check_departure(move)),
-                        view.services[move.service].name,
-                    )
-                    note = f"{group.service_name} waits, although a move of {other} would make room; {_MAKE_ROOM}"
-                    yield f"{note}, but {why}" if why else note
-                    break
+            if move := self._find_freeing_move(group):
+                other = view.services[move.service].name
+                note = f"{group.service_name} waits, although a move of {other} would make room; {_MAKE_ROOM}"
+                why = to_automatic_reason(self._checks.check_departure(move))
+                yield f"{note}, but {why}" if why else note
+
+    def _find_freeing_move(self, group: Group) -> Move | None:
+        """Return a move, without its target, that makes room for a group which has none."""
+        view = self._view
+        if view.capacity(group).any():
+            return None
+        fixed = np.any([each.mask for each in view.refusals(group) if each.is_fixed], axis=0)
+        for move in self._list_moves(np.flatnonzero(view.nodes.ready & ~fixed).tolist()):
+            if not view.without_tasks([move.task]).capacity(group).any():
+                continue
+            for at in np.flatnonzero(self._find_targets(move))[:MOST_REASONS]:
+                if view.after(replace(move, to=view.nodes.ids[at])).capacity(group).any():
+                    return move
+        return None
 
     def _list_moves(self, sources: Sequence[int]) -> Iterator[Move]:
         """Return a move without a target for one task of each service on each of these nodes."""

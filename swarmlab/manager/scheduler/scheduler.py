@@ -307,7 +307,8 @@ class Scheduler:
             if isinstance(new, api.Cluster):
                 effects += self._select_strategies(new, change.old)
             elif isinstance(new, api.Service):
-                removed += [new.id] * (change.kind is _REMOVED)
+                if change.kind is _REMOVED:
+                    removed.append(new.id)
                 if change.kind is _REMOVED or new.spec != getattr(change.old, "spec", None):
                     self._host.caller.reset_service(new.spec.annotations.name)
         if removed and self._decision_history is not None:

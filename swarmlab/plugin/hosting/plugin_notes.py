@@ -129,11 +129,9 @@ class PluginNotes:
             ready.any() and result.weight * np.ptp(result.values[ready]) if isinstance(result, Scores) else result
         )
         text, hint = _IDLE[hook]
-        notes[hook] = (
-            ""
-            if has_effect
-            else f"{hook} {text}" + f"; {hint}" * bool(hint and function.arguments and not function.is_plain)
-        )
+        if hint and function.arguments and not function.is_plain:
+            text += f"; {hint}"
+        notes[hook] = "" if has_effect else f"{hook} {text}"
 
     def _examine_tie(self, plugin: str, term: Term) -> None:
         self._ties[plugin].add((term.owner, term.service))
