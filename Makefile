@@ -56,7 +56,7 @@ live: $(STAMP)
 
 # The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
 # The load tests of overlays run by themselves, since their clients need the processors.
-OVERLAY_LOAD := tests/overlay/test_overlay_load.py
+OVERLAY_LOAD := tests/own_cluster/overlay/test_overlay_load.py
 long: $(STAMP)
 	.ci/test --live -n 4 --dist loadgroup -m long --timeout 900 --ignore tests/interop --ignore $(OVERLAY_LOAD); \
 	status=$$?; .ci/test --live $(OVERLAY_LOAD) && exit $$status
@@ -89,7 +89,7 @@ interop: $(STAMP)
 
 # `ab --backend ray` on two Ray nodes, in a network without other machines. Ray is large, and has its own environment.
 ray: $(VENV)/ray/.installed
-	.ci/ray $(VENV)/ray/bin/python -m pytest --noconftest -W ignore::ResourceWarning tests/experiment/ray_nodes.py
+	.ci/ray $(VENV)/ray/bin/python -m pytest --noconftest -W ignore::ResourceWarning tests/laboratory/experiment/ray_nodes.py
 
 # Before you change the version, check that the settings in .ci/ray still keep Ray from contacting other machines.
 $(VENV)/ray/.installed: pyproject.toml

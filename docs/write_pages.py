@@ -12,7 +12,7 @@ import msgspec
 import yaml
 
 from swarmlab.cli import commands
-from swarmlab.metrics.catalogue import GROUPS, Label, Series
+from swarmlab.framework.metrics.catalogue import GROUPS, Label, Series
 from swarmlab.settings import SERVICE_SETTINGS
 from swarmlab.sim.scenarios import scenario
 from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS

@@ -3,7 +3,7 @@
 As a plugin of pytest, this module traces only those tests. As a program, it ends `make test COVERAGE=yes`: each
 package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
 
-Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and swarmlab/reproduce/roadef, whose
+Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and swarmlab/studies/reproduce/roadef, whose
 search numba compiles to machine code.
 """
 
@@ -30,9 +30,9 @@ PACKAGES = {f"swarmlab/{name}": f"swarmlab.{name}" for name in sorted(CORES)} | 
 UNTRACED = ("strategies/optimal/cpsat.py",)
 #: Files whose tests are traced whatever their duration, since no faster test reaches the same code.
 ALWAYS_TRACED = (
-    "attached_swarm/test_attached_swarm.py",
-    "experiment/test_job_models.py",
-    "experiment/test_job_queues.py",
+    "attached/swarm/test_attached_swarm.py",
+    "laboratory/experiment/test_job_models.py",
+    "laboratory/experiment/test_job_queues.py",
     "strategies/gpu/test_fgd.py",
     "strategies/optimal/test_make_room.py",
     "strategies/optimal/test_optimal.py",

@@ -15,7 +15,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.edges.docker import check_engine, engine_url
-from swarmlab.executors.docker import ContainerEngine, remove_containers
+from swarmlab.own_cluster.executors.docker import ContainerEngine, remove_containers
 
 #: Built from the machine's static busybox, without a registry.
 TEST_IMAGE = "swarmlab-test/busybox:latest"

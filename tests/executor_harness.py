@@ -13,16 +13,6 @@ import msgspec
 from docker_engine import TEST_CLUSTER, TEST_IMAGE
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import (
-    AddressesFound,
-    ControllerOperation,
-    Execute,
-    Executed,
-    Executor,
-    Interrupt,
-    LogOptions,
-    TaskLogLine,
-)
 from swarmlab.api import (
     Annotations,
     Config,
@@ -46,12 +36,22 @@ from swarmlab.api import (
     TaskSpec,
     seconds,
 )
-from swarmlab.component import Event
+from swarmlab.control_plane.agent.exec import (
+    AddressesFound,
+    ControllerOperation,
+    Execute,
+    Executed,
+    Executor,
+    Interrupt,
+    LogOptions,
+    TaskLogLine,
+)
 from swarmlab.edges.loop_driver import LiveClock
-from swarmlab.executors.controller_driver import ControllerDriver
-from swarmlab.executors.docker import ContainerEngine, DockerExecutor
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.process import ProcessExecutor
+from swarmlab.framework.component import Event
+from swarmlab.own_cluster.executors.controller_driver import ControllerDriver
+from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.process import ProcessExecutor
 
 _NUMBERS = itertools.count(1)
 
@@ -197,7 +197,7 @@ class _TaskModels:
     """Behaviour of simulated tasks, by service name: `ends-7` exits with 7, others run on. Nothing takes time."""
 
     def of(self, task: Task) -> Any:
-        from swarmlab.component.virtual_time import RandomDuration
+        from swarmlab.framework.component.virtual_time import RandomDuration
         from swarmlab.sim.executor import TaskModel
 
         quick = RandomDuration(median=seconds(0.001))
@@ -234,7 +234,7 @@ class SimExecutorHarness(ExecutorHarness):
         self._executor.adopt(tuple(task.id for task in tasks))
 
     def _plan(self, at: Instant, action: Callable[[], None]) -> Any:
-        from swarmlab.component.virtual_time import ScheduledEvent
+        from swarmlab.framework.component.virtual_time import ScheduledEvent
 
         occurrence = ScheduledEvent(at, action)
 

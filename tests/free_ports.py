@@ -5,7 +5,7 @@ import socket
 from functools import cache
 
 from swarmlab.api import PortProtocol
-from swarmlab.relay.port_holder import used_ports
+from swarmlab.own_cluster.relay.port_holder import used_ports
 
 #: The kernel gives none of these ports to other sockets. Each process of each test run has its own part.
 _PORTS, _COUNT = range(12_000, 32_000), 1250

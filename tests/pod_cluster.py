@@ -11,15 +11,15 @@ from kubernetes_builders import pod as a_pod
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.players.trace_objects import node_of, service_spec
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.kubernetes.workloads import ClusterKnowledge, to_node, to_service_spec, workload_key
-from swarmlab.manager.scheduler.columns.demand import reservations, to_group
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.formats.kubernetes.workloads import ClusterKnowledge, to_node, to_service_spec, workload_key
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec
+from swarmlab.laboratory.traces.formats.kubernetes import to_trace
+from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Group, Host
+from swarmlab.scheduling.scheduler.columns.demand import reservations, to_group
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_task
-from swarmlab.traces.formats.kubernetes import to_trace
-from swarmlab.traces.trace import is_service
 
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 REQUIRED, PREFERRED = (f"{word}DuringSchedulingIgnoredDuringExecution" for word in ("required", "preferred"))

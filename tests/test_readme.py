@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Host
 
 ROOT = Path(__file__).resolve().parent.parent

@@ -60,7 +60,7 @@ PARTS = {
 }
 ABOVE_PARTS = {"cli", "bench"}
 #: The only import between parts, as (file, package): `--executor sim` runs simulated tasks on a real node.
-BETWEEN_PARTS = (ROOT / "swarmlab/daemon/executors.py", "sim")
+BETWEEN_PARTS = (ROOT / "swarmlab/own_cluster/daemon/executors.py", "sim")
 #: Packages that decide: no clock, no chance, no I/O.
 CORES = {
     "settings",
@@ -80,11 +80,11 @@ CORES = {
 }
 #: Their modules that do I/O, and the reason.
 NOT_CORES = {
-    "swarmlab/attached_kubernetes/attached_kubernetes.py",  # the process beside the cluster
-    "swarmlab/attached_kubernetes/rights.py",  # sends several requests at once
-    "swarmlab/attached_swarm/attached_swarm.py",  # the process beside the swarm
-    "swarmlab/attached_swarm/swarm_logs.py",  # reads several streams at once
-    "swarmlab/attached_swarm/swarmkit_socket.py",  # finds a socket of the Engine
+    "swarmlab/attached/kubernetes/attached_kubernetes.py",  # the process beside the cluster
+    "swarmlab/attached/kubernetes/rights.py",  # sends several requests at once
+    "swarmlab/attached/swarm/attached_swarm.py",  # the process beside the swarm
+    "swarmlab/attached/swarm/swarm_logs.py",  # reads several streams at once
+    "swarmlab/attached/swarm/swarmkit_socket.py",  # finds a socket of the Engine
     "plugins/decisions.py",  # an observer: writes to a file, from a thread
     "plugins/usage_prometheus.py",  # asks a server, from a thread
     "strategies/optimal/solver_process.py",  # waits for another process, in a thread
@@ -147,7 +147,9 @@ def _facts(path: Path) -> Facts:
 
 def _is_core(path: Path) -> bool:
     name = path.relative_to(ROOT).as_posix()
-    is_in_core = _package(path) in (*CORES, "strategies", "plugins") or name.startswith("swarmlab/reproduce/roadef/")
+    is_in_core = _package(path) in (*CORES, "strategies", "plugins") or name.startswith(
+        "swarmlab/studies/reproduce/roadef/"
+    )
     return is_in_core and name not in NOT_CORES
 
 
@@ -249,20 +251,20 @@ def test_only_modules_for_authors_lie_beside_the_host() -> None:
 def test_folders_of_the_scheduler_import_in_one_direction() -> None:
     """The modules without a folder lie in the middle, and the component above all."""
     rows = {"columns": 0, "pods": 1, "explain": 3, "queue": 4, "scheduler": 5, "__init__": 6}
-    folder = ROOT / "swarmlab/manager/scheduler"
+    folder = ROOT / "swarmlab/scheduling/scheduler"
 
     def upward(path: Path) -> Iterator[tuple[int, str]]:
         own = rows.get(path.relative_to(folder).parts[0].removesuffix(".py"), 2)
-        imports = _imports_of("swarmlab.manager.scheduler.")(path)
+        imports = _imports_of("swarmlab.scheduling.scheduler.")(path)
         return ((line, name) for line, name in imports if rows.get(name.split(".")[3], 2) > own)
 
     assert _violations(upward, folder.rglob("*.py")) == ""
 
 
 def test_the_view_does_not_ask_whether_a_group_has_pods() -> None:
-    pods = "swarmlab.manager.scheduler.pods."
-    rule = _imports_of("swarmlab.kubernetes", f"{pods}pod_filter", f"{pods}default_spread")
-    assert _violations(rule, [ROOT / "swarmlab/manager/scheduler/view.py"]) == ""
+    pods = "swarmlab.scheduling.scheduler.pods."
+    rule = _imports_of("swarmlab.formats.kubernetes", f"{pods}pod_filter", f"{pods}default_spread")
+    assert _violations(rule, [ROOT / "swarmlab/scheduling/scheduler/view.py"]) == ""
 
 
 def test_components_use_no_clock_global_rng_or_io() -> None:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from swarmlab.bench import polling
+from swarmlab.studies.bench import polling
 
 #: Timeout for events that normally take up to a few seconds. Less than the timeout of a test.
 PATIENCE_SECONDS = 120

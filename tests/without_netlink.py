@@ -8,7 +8,15 @@ import os
 import socket
 import sys
 
-from swarmlab.edges.plugins.linux_sandbox import ALL, ALLOW, FAIL, PROCESSORS, CallRule, filter_calls, has_seccomp
+from swarmlab.plugin.hosting.processes.linux_sandbox import (
+    ALL,
+    ALLOW,
+    FAIL,
+    PROCESSORS,
+    CallRule,
+    filter_calls,
+    has_seccomp,
+)
 
 if __name__ == "__main__":
     # A snap starts with a setuid program, which a filter would stop.

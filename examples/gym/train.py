@@ -9,7 +9,7 @@ import argparse
 import gymnasium
 import numpy as np
 
-from swarmlab.experiment import gym_environment
+from swarmlab.laboratory.experiment import gym_environment
 
 gymnasium.register_envs(gym_environment)  # The import has registered the environment.
 POPULATION, ELITE = 12, 3

@@ -7,7 +7,7 @@ from promql import any_of, sentence, stored, with_label
 
 from boards.arms import THIS, arm_variable, load_variable, loads, placements
 from boards.compare import ARMS, JOB_SHARES, RUN, all_verdicts, conditions, over_time, runs, scorecard, verdict
-from swarmlab.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
+from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
 
 
 def create_board() -> Dashboard:

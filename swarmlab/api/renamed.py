@@ -39,7 +39,7 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
         "Wanted": "ServiceCase",
         "drawn": "random_case",
     },
-    "swarmlab.attached_swarm": {"AttachedConfig": "SwarmConfig"},
+    "swarmlab.attached.swarm": {"AttachedConfig": "SwarmConfig"},
 }
 
 
@@ -54,7 +54,7 @@ MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
         **_into("hosting", "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool"),
         **_into("hosting", "availability_profile registry reload validation"),
     },
-    "swarmlab.manager.scheduler": {
+    "swarmlab.scheduling.scheduler": {
         "pods.pod_violations": "pod_violations",
         **_into("columns", "demand devices node_columns node_table pods.node_traits pods.service_index"),
         **_into("explain", "observed_pods suggestions"),
@@ -71,8 +71,8 @@ MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
 
 #: {interface: its implementation} of classes that were both in release 0.3.
 _IMPLEMENTATIONS = {
-    "QueuedJob": "swarmlab.plugin.hosting.tracked_job.TrackedJob",
-    "Turn": "swarmlab.plugin.hosting.counting_turn.CountingTurn",
+    "QueuedJob": "swarmlab.plugin.hosting.queues.tracked_job.TrackedJob",
+    "Turn": "swarmlab.plugin.hosting.queues.counting_turn.CountingTurn",
 }
 
 

@@ -80,7 +80,7 @@ PortCode = Literal[
     "no-relay",
     "other",
 ]
-#: Causes of the troubles of networks; `swarmlab.manager.network_troubles` has their texts.
+#: Causes of the troubles of networks; `swarmlab.scheduling.facts.network_troubles` has their texts.
 NetworkCause = Literal["blocked", "too-large", "overlap", "failed", "nearly-full"]
 ReasonCode = PendingCode | MoveCode | PortCode
 

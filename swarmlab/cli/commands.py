@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from swarmlab.cli.connection.kube_flag import ELSEWHERE, KUBE
 from swarmlab.cli.exit_codes import PLAN_MEANING, exit_table
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import UsageError, did_you_mean, quote, suggest_names
+from swarmlab.formats.notation.errors import UsageError, did_you_mean, quote, suggest_names
 
 #: First words of commands for experiments.
 _LABORATORY = ("ab", "bench", "demo", "evolve", "plugin", "replay", "reproduce", "sim", "trace")

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from enum import IntEnum
 
-from swarmlab.notation.errors import CommandError, InvalidInput, UsageError
+from swarmlab.formats.notation.errors import CommandError, InvalidInput, UsageError
 
 
 class Exit(IntEnum):

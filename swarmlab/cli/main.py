@@ -17,7 +17,7 @@ from swarmlab.cli.commands import BY_WORDS, Command, find, group_help, overview
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_of, exit_table
 from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import CommandError, UsageError, quote
+from swarmlab.formats.notation.errors import CommandError, UsageError, quote
 
 _ABOUT = """\
 swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters.
@@ -79,7 +79,7 @@ def _exit_code(words: list[str], on_loaded: Callable[[], None] | None) -> int:
 def _complain(error: Exception, words: list[str]) -> int:
     """Print the error on standard error and return its exit code. Any other exception is a bug: it is raised again."""
     from swarmlab import api
-    from swarmlab.notation.terminal import printable_lines
+    from swarmlab.formats.notation.terminal import printable_lines
 
     error = api.single_exception(error)
     if not isinstance(error, CommandError | api.SwarmlabError):

@@ -20,7 +20,7 @@ from swarmlab.cli.output.formats import (
 )
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.output.template import print_documents
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 
 def _labels_of(one: api.Network | api.Secret | api.Config) -> Mapping[str, str]:
@@ -61,8 +61,8 @@ async def inspect(options: argparse.Namespace) -> None:
 def _docker_form(one: api.Value) -> dict[str, Any]:
     """Return an object as Docker's API has it."""
     # Needed for --format alone.
-    from swarmlab.docker_api.engine import API_VERSION
-    from swarmlab.docker_json import network_to_json, service_to_json, to_json
+    from swarmlab.formats.docker_json import network_to_json, service_to_json, to_json
+    from swarmlab.own_cluster.docker_api.engine import API_VERSION
 
     if isinstance(one, api.Network):
         return network_to_json(one, API_VERSION)

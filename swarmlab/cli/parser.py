@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_table
-from swarmlab.notation.errors import UsageError, quote, suggest_names
-from swarmlab.notation.numbers import count, memory, span, whole_number
+from swarmlab.formats.notation.errors import UsageError, quote, suggest_names
+from swarmlab.formats.notation.numbers import count, memory, span, whole_number
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.runs import CandidateLimits
+    from swarmlab.laboratory.experiment.runs import CandidateLimits
 
 R = TypeVar("R")
 
@@ -315,7 +315,7 @@ def add_preemption_cost(parser: Parser) -> None:
 
     def parse(text: str) -> object:
         from swarmlab import api
-        from swarmlab.experiment.runs import parse_preemption_cost
+        from swarmlab.laboratory.experiment.runs import parse_preemption_cost
 
         try:
             return parse_preemption_cost(text)
@@ -331,7 +331,7 @@ def add_preemption_cost(parser: Parser) -> None:
 def limits_of(options: argparse.Namespace) -> "CandidateLimits":
     """Return the limits that the user chose."""
     from swarmlab import api
-    from swarmlab.experiment.runs import OWN_FILES, CandidateLimits
+    from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
     decision, is_debugged = options.decision_timeout, bool(getattr(options, "debug", None))
     if is_debugged and (decision, options.run_timeout, options.memory_limit) != (None, None, None):

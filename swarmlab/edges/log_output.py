@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Literal, TextIO
 
-from swarmlab.notation.terminal import printable, printable_lines
+from swarmlab.formats.notation.terminal import printable, printable_lines
 
 Format = Literal["auto", "console", "json"]
 FORMATS = ("auto", "console", "json")

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.process.system_calls import has_pidfd, pidfd_open, pidfd_send_signal
+from swarmlab.framework.process.system_calls import has_pidfd, pidfd_open, pidfd_send_signal
 
 PROC = Path("/proc")
 #: Environment variable of every task process: the task's directory, followed after a colon by those of the tasks in

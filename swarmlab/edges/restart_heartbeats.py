@@ -18,7 +18,7 @@ from swarmlab import api
 from swarmlab.edges.tls.ca_client import call
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.security_config import channel
-from swarmlab.process.owned_process import Program
+from swarmlab.framework.process.owned_process import Program
 
 _log = logging.getLogger(__name__)
 

@@ -7,10 +7,10 @@ Never: has code of its own.
 """
 
 from swarmlab.edges.disk.recording import frames_of
-from swarmlab.experiment.python_comparison import ComparisonResult, compare
-from swarmlab.experiment.python_run import load_runs, run_workload
-from swarmlab.experiment.results import load as load_result
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.results import load as load_result
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.python_comparison import ComparisonResult, compare
+from swarmlab.laboratory.python_run import load_runs, run_workload
 from swarmlab.sim import ScenarioResult, run_scenario
 
 __all__ = [

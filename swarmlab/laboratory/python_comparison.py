@@ -12,14 +12,12 @@ from msgspec.structs import asdict
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.experiment.ab.chance import find_chance_in_object
-from swarmlab.experiment.ab.planning import TrialRequest, create_plan, prepare_arms
-from swarmlab.experiment.ab.summary import summary_lines
-from swarmlab.experiment.ab.trial import Trial, TrialReport
-from swarmlab.experiment.backends import RunJob, SerialBackend
-from swarmlab.experiment.python_run import find_free_name, list_plugins, to_parameters
-from swarmlab.experiment.reports.report_text import describe_conditions, reader_notes
-from swarmlab.experiment.runs import (
+from swarmlab.laboratory.ab.chance import find_chance_in_object
+from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
+from swarmlab.laboratory.ab.summary import summary_lines
+from swarmlab.laboratory.ab.trial import Trial, TrialReport
+from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.runs import (
     Arm,
     CandidateLimits,
     EndlessPreemption,
@@ -28,7 +26,9 @@ from swarmlab.experiment.runs import (
     RunResult,
     parse_preemption_cost,
 )
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.python_run import find_free_name, list_plugins, to_parameters
+from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
 from swarmlab.plugin.hosting.python_arguments import (

@@ -6,10 +6,10 @@ from typing import Any, cast
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.experiment.ab.trial_folder import load_runs
-from swarmlab.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
-from swarmlab.experiment.simulate import check_move_settings, simulate
-from swarmlab.manager.move_obstacles import SETTING_PREFIX
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.laboratory.ab.trial_folder import load_runs
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
+from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
 from swarmlab.plugin.hosting.hook_implementations import hooks_of
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, Catalog, to_plugin_name

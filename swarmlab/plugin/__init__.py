@@ -37,6 +37,7 @@ from swarmlab.api import (
 )
 from swarmlab.api.renamed import MOVED_MODULES, serve_old_names
 from swarmlab.api.renamed import serve_old_modules as serve_old_modules  # for the shipped strategies
+from swarmlab.framework.process.function_process import FunctionProcess
 from swarmlab.plugin.decisions import (
     NOT_SEARCHED,
     OWN,
@@ -131,7 +132,6 @@ from swarmlab.plugin.terms import (
 from swarmlab.plugin.tied_tasks import TiedTasks
 from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView
-from swarmlab.process.function_process import FunctionProcess
 
 __all__ = [  # noqa: RUF022, grouped by reader
     # For the plain form.

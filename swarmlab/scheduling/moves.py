@@ -24,9 +24,9 @@ from typing import Literal
 import msgspec
 
 from swarmlab import api
-from swarmlab.component import Event, Record
+from swarmlab.framework.component import Event, Record
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
 
 #: The component that receives the reports of a mover, and the mover of a cluster of swarmlab.
 REBALANCER, ORCHESTRATOR = "rebalancer", "replicated"
@@ -73,7 +73,7 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     prepares_first: bool = True
     #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
     picks_task: bool = False
-    #: It writes the placement of the service, and may write the node of a task; see `swarmlab.manager.bystanders`.
+    #: It writes the placement of the service, and may write the node of a task; see `swarmlab.scheduling.rebalancer.guards.bystanders`.
     edits_placement: bool = False
     #: It removes the task, and the cluster's own scheduler chooses any node for the new one.
     removes_task: bool = False

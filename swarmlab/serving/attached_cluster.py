@@ -12,34 +12,34 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.node import Ports
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.socket_server import SocketServer
-from swarmlab.edges.http import MetricsServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.stacked_context import StackedContext
-from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
-from swarmlab.manager.rebalancer.state import (
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.registry import PluginRegistry
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.scheduling.rebalancer.state import (
     add_failures,
     configure_start,
     encode_failures,
     encode_state,
     restore_state,
 )
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.node import Ports
-from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.registry import PluginRegistry
 from swarmlab.serving.attached_control_plane import AttachedControlPlane
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.attached_metrics import attached_source, attached_targets
 from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.http import MetricsServer
 from swarmlab.serving.lab_service import LabService, lab_handler
 from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
-from swarmlab.store import Committed, Snapshot
 
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
 #: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.

@@ -6,10 +6,10 @@ from functools import partial
 from typing import TypeVar
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.state import load_state, release_pause, resume
-from swarmlab.node.decision_core import Request
+from swarmlab.control_plane.node.decision_core import Request
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.rebalancer.state import load_state, release_pause, resume
 from swarmlab.serving.attached_core import AttachedCore
-from swarmlab.store import Snapshot
 
 T = TypeVar("T")
 

@@ -9,12 +9,12 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Component, Effect, EffectHandler
-from swarmlab.manager.moves import StopMoves
-from swarmlab.manager.rebalancer.state import find_move_of
-from swarmlab.node import DecisionCore, ManagerConfig, Ports
+from swarmlab.control_plane.node import DecisionCore, ManagerConfig, Ports
+from swarmlab.framework.component import Component, Effect, EffectHandler
+from swarmlab.framework.store import ImmediateProposer
 from swarmlab.plugin import Host
-from swarmlab.store import ImmediateProposer
+from swarmlab.scheduling.moves import StopMoves
+from swarmlab.scheduling.rebalancer.state import find_move_of
 
 #: Each commit with new tasks gets a scheduling round of its own: the next one may have the nodes that others chose.
 _AT_ONCE = api.Duration(0)

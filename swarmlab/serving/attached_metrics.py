@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Iterator
 
-from swarmlab.edges.http import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
-from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
-from swarmlab.node import DecisionCore
+from swarmlab.control_plane.node import DecisionCore
+from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
+from swarmlab.framework.store import Snapshot
+from swarmlab.serving.http import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
 from swarmlab.serving.lab_service import LabService
-from swarmlab.store import Snapshot
 
 #: The labels `instance` and `node_role` of the process, which is no node.
 ATTACH = "attach"

@@ -6,10 +6,10 @@ from collections import deque
 from collections.abc import AsyncGenerator
 from importlib.metadata import version
 
-from swarmlab.manager.recording import CommitSeen, Gap, RecorderEvent, TermEnded, TermStarted
-from swarmlab.manager.recording.frame_writer import FrameWriter
-from swarmlab.manager.recording.frames import encode_frame
-from swarmlab.node import DecisionCore
+from swarmlab.control_plane.node import DecisionCore
+from swarmlab.control_plane.recording import CommitSeen, Gap, RecorderEvent, TermEnded, TermStarted
+from swarmlab.control_plane.recording.frame_writer import FrameWriter
+from swarmlab.control_plane.recording.frames import encode_frame
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.usage_history import SlotSamples
 

@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.store import Snapshot, Store
+from swarmlab.framework.store import Snapshot, Store
 
 
 def to_change(view: Snapshot, new: api.StoreObject) -> api.Change:

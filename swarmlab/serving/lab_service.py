@@ -10,17 +10,17 @@ import grpc
 from swarmlab import api
 from swarmlab.api.proto import lab_pb2
 from swarmlab.api.wire import decode
+from swarmlab.control_plane.forecast import compute_forecasts
+from swarmlab.control_plane.manager.controlapi import choose_strategy, service_warnings
+from swarmlab.control_plane.node import DecisionCore
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Methods, service_handler
-from swarmlab.manager import rebalancer
-from swarmlab.manager.controlapi import choose_strategy, service_warnings
-from swarmlab.manager.forecast import compute_forecasts
-from swarmlab.node import DecisionCore
+from swarmlab.framework.store import ByIdPrefix, Snapshot
 from swarmlab.plugin import Host
+from swarmlab.scheduling import rebalancer
 from swarmlab.serving.decision_feed import DecisionFeed
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.shadow_runner import ShadowRunner
-from swarmlab.store import ByIdPrefix, Snapshot
 
 SERVICE = lab_pb2.DESCRIPTOR.services_by_name["Lab"]
 #: Most events in one message.

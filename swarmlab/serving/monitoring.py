@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Mapping
 
 from swarmlab import api
-from swarmlab.edges.http import PORT, MetricsServer, MetricsSource, ScrapeTarget, bridge_address
-from swarmlab.edges.http.metrics_server import TRIES
 from swarmlab.edges.network_address import parse_address
 from swarmlab.edges.tls.https_context import https_context
-from swarmlab.page import PageSource
 from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.http import PORT, MetricsServer, MetricsSource, ScrapeTarget, bridge_address
+from swarmlab.serving.http.metrics_server import TRIES
+from swarmlab.serving.page import PageSource
 
 
 def metrics_server(

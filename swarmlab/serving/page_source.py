@@ -5,14 +5,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from swarmlab import api
+from swarmlab.control_plane.node import DecisionCore
 from swarmlab.edges.grpc.cluster_server import LogReader
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.service_health import is_pod, logs_command, slot_name
-from swarmlab.node import DecisionCore
-from swarmlab.page import CommitWatch, Detail, PageSource, find_waiting_moves, strategy_rule
-from swarmlab.page.placement_history import slot_label
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.scheduling.facts.service_health import is_pod, logs_command, slot_name
 from swarmlab.serving.lab_service import LabService
-from swarmlab.store import Committed, Snapshot
+from swarmlab.serving.page import CommitWatch, Detail, PageSource, find_waiting_moves, strategy_rule
+from swarmlab.serving.page.placement_history import slot_label
 
 #: Log lines that a task shows, and the time to wait for them.
 LOG_LINES, LOG_SECONDS = 20, 1.0

@@ -2,7 +2,7 @@
 
 The strategies repeat the manager's scheduling rounds, and each runs a virtual cluster of its own.
 
-`python -m swarmlab.edges.plugins.shadow_process STRATEGY...`
+`python -m swarmlab.serving.shadow_process STRATEGY...`
 """
 
 import sys
@@ -11,10 +11,10 @@ import time
 import msgspec
 
 from swarmlab import api
-from swarmlab.manager.recording.shadow_comparison import ShadowComparison
-from swarmlab.page.shadow_cluster import SAMPLE_RECORD, ShadowClusters, read_frames
-from swarmlab.process.message_socket import MessageSocket, connect_owner
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.recording.shadow_comparison import ShadowComparison
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.store import Snapshot
+from swarmlab.serving.page.shadow_cluster import SAMPLE_RECORD, ShadowClusters, read_frames
 
 #: Shortest time between two samples of the virtual clusters.
 _SAMPLE_SECONDS = 0.5

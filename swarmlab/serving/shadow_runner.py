@@ -10,16 +10,16 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.recording import RecorderEvent, TermStarted
-from swarmlab.manager.recording.shadow_comparison import ShadowStatistics
-from swarmlab.metrics.arm_sample import LIVE, live_arm_labels
-from swarmlab.metrics.registry import Distribution, Labels
-from swarmlab.node import DecisionCore
-from swarmlab.page.shadow_cluster import SAMPLE_RECORD, ShadowSample
+from swarmlab.control_plane.node import DecisionCore
+from swarmlab.control_plane.recording import RecorderEvent, TermStarted
+from swarmlab.control_plane.recording.shadow_comparison import ShadowStatistics
+from swarmlab.framework.metrics.arm_sample import LIVE, live_arm_labels
+from swarmlab.framework.metrics.registry import Distribution, Labels
+from swarmlab.framework.process.message_stream import Backoff, exchange_messages, keep_running
+from swarmlab.framework.process.owned_process import Program
 from swarmlab.plugin import Host, parse_choice
-from swarmlab.process.message_stream import Backoff, exchange_messages, keep_running
-from swarmlab.process.owned_process import Program
 from swarmlab.serving.decision_feed import DecisionFeed
+from swarmlab.serving.page.shadow_cluster import SAMPLE_RECORD, ShadowSample
 
 #: Delay until a process that ended is restarted.
 BACKOFF = Backoff(30.0, 30.0)
@@ -110,7 +110,7 @@ class ShadowRunner:
         self.stop()
         self._statistics = ShadowStatistics(strategies)
         if strategies:
-            words = "-m", "swarmlab.edges.plugins.shadow_process", *strategies
+            words = "-m", "swarmlab.serving.shadow_process", *strategies
             run = partial(self._run_process, Program(words, group="group"))
             restarts = keep_running(run, BACKOFF, self._on_failure, self._wait_for_lead)
             self._task = self._group.create_task(restarts, name="shadow")

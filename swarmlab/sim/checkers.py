@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.store import Committed, Snapshot
+from swarmlab.framework.store import Committed, Snapshot
 
 _PAUSED = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
 

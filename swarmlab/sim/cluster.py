@@ -11,14 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
 from swarmlab import api
-from swarmlab.agent.exec import Described, Persist, TaskRecord
-from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
-from swarmlab.manager.moves import MOVED
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.task_states import is_live
-from swarmlab.node import (
+from swarmlab.control_plane.agent.exec import Described, Persist, TaskRecord
+from swarmlab.control_plane.node import (
     Manager,
     ManagerConfig,
     Ports,
@@ -29,13 +23,19 @@ from swarmlab.node import (
     admit_worker,
     bootstrap_cluster,
 )
-from swarmlab.node.decision_core import Request
-from swarmlab.node.ports import Done
+from swarmlab.control_plane.node.decision_core import Request
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
+from swarmlab.framework.store import EMPTY, Committed, Entry, ImmediateProposer, Proposer, Snapshot
 from swarmlab.plugin import Host
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import MOVED
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.sim.checkers import check_commit, check_proposal
 from swarmlab.sim.executor import ExecutorModel, SimExecutor
 from swarmlab.sim.worker_network import NetworkModel, SimManager, WorkerConnections, WorkerNetwork
-from swarmlab.store import EMPTY, Committed, Entry, ImmediateProposer, Proposer, Snapshot
 
 if TYPE_CHECKING:
     from swarmlab.sim.managers.replicated_managers import GroupModel, ReplicatedManagers

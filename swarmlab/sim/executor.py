@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from msgspec import field
 
 from swarmlab import api
-from swarmlab.agent.exec import ControllerOperation, Execute, Executed, Interrupt
-from swarmlab.component.virtual_time import RandomDuration, ScheduledEvent, bernoulli
+from swarmlab.control_plane.agent.exec import ControllerOperation, Execute, Executed, Interrupt
+from swarmlab.framework.component.virtual_time import RandomDuration, ScheduledEvent, bernoulli
 
 #: Exit codes of a process that SIGTERM or SIGKILL ended.
 TERMINATED, KILLED = 143, 137

@@ -4,17 +4,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.manager.meter import ManagerMeter
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.manager.simulation import CommittingCluster, SampleTimer
-from swarmlab.manager.virtual_cluster import VirtualCluster
-from swarmlab.metrics.arm_sample import ARM_PREFIX
-from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
-from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
-from swarmlab.node import raft_metrics
+from swarmlab.control_plane.manager.meter import ManagerMeter
+from swarmlab.control_plane.node import raft_metrics
+from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.framework.metrics.arm_sample import ARM_PREFIX
+from swarmlab.framework.metrics.openmetrics_writer import OpenMetricsWriter
+from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
+from swarmlab.framework.store import BecameLeader, Committed
+from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.managers.replicated_managers import ReplicatedManager
-from swarmlab.store import BecameLeader, Committed
 
 #: Shortest interval: that of the included Prometheus configuration. Longest: below the five minutes after which
 #: Prometheus considers a series stale.

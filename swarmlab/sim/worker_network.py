@@ -5,8 +5,8 @@ from collections.abc import Callable
 from typing import Any
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue, RandomDuration, Timers, bernoulli
-from swarmlab.node import Manager
+from swarmlab.control_plane.node import Manager
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration, Timers, bernoulli
 
 #: {end of a link: the other end}
 _OTHER = {"manager": "worker", "worker": "manager"}

@@ -10,7 +10,7 @@ Never: runs on a live cluster, or decides anything itself.
 from typing import TYPE_CHECKING
 
 from swarmlab.api.renamed import serve_old_names
-from swarmlab.component.virtual_time import Timers
+from swarmlab.framework.component.virtual_time import Timers
 from swarmlab.testing.builders import (
     CPU,
     MIB,

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.manager.scheduler.run_times import save_run_times, to_ended_run, with_runs
+from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.plugin import RunTimeHistory
-from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.scheduling.scheduler.run_times import save_run_times, to_ended_run, with_runs
 from swarmlab.testing.clock import START
 
 #: Nano-CPUs of one core.

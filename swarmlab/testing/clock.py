@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue
+from swarmlab.framework.component.virtual_time import EventQueue
 
 START = api.Instant(1_000_000_000_000_000_000)
 

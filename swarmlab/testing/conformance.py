@@ -11,7 +11,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Catalog, ClusterView, Group, Host, Move, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import require_hooks
@@ -23,6 +22,7 @@ from swarmlab.plugin.hosting.loading import (
 )
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.hosting.validation import validate_strategy_class
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing.cases import Case, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.hash_seed import find_hash_differences

@@ -7,13 +7,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import ComponentRunner, Effect, Propose, Record
-from swarmlab.manager.scheduler import Scheduler, SchedulerColumns
-from swarmlab.manager.scheduler.run_times import RunTimeCounter
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.virtual_cluster import VirtualManager
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualManager
+from swarmlab.framework.component import ComponentRunner, Effect, Propose, Record
+from swarmlab.framework.store import BecameLeader, Committed, Entry, ImmediateProposer, ProposalResult, Proposer, Store
 from swarmlab.plugin import Host
-from swarmlab.store import BecameLeader, Committed, Entry, ImmediateProposer, ProposalResult, Proposer, Store
+from swarmlab.scheduling.scheduler import Scheduler, SchedulerColumns
+from swarmlab.scheduling.scheduler.run_times import RunTimeCounter
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing.clock import START
 
 

@@ -11,17 +11,17 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import JobDependency, JobDetails
-from swarmlab.experiment.runs import Run, RunResult
-from swarmlab.experiment.simulate import simulate_trace
+from swarmlab.laboratory.experiment.runs import Run, RunResult
+from swarmlab.laboratory.experiment.simulate import simulate_trace
+from swarmlab.laboratory.traces import TaskKind, Trace, TraceJob
+from swarmlab.laboratory.traces.sources import with_cluster
+from swarmlab.laboratory.traces.trace import build_trace
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import is_simulation_only
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.testing.conformance import CASES, Report, Result
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
-from swarmlab.traces import TaskKind, Trace, TraceJob
-from swarmlab.traces.sources import with_cluster
-from swarmlab.traces.trace import build_trace
 
 #: {name: what holds for a queue that passes}
 JOB_CHECKS = {

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.state import RebalancerState
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Host, Move, Strategy, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing.cases import Case, Machine, ServiceCase, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.trace import trace_of

@@ -211,7 +211,7 @@ from pathlib import Path
 
 import {module}
 
-from swarmlab.experiment.python_run import run_workload
+from swarmlab.laboratory.python_run import run_workload
 from swarmlab.testing.job_conformance import assert_queue_conforms
 
 FILE = str(Path({module}.__file__))

@@ -17,22 +17,22 @@ from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies, Execute
 from swarmlab.api.quantities import parse_duration
 from swarmlab.cli.main import build_call
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.executors.docker.container import container_config
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.task_files import task_files
-from swarmlab.executors.template import context
-from swarmlab.node.decision_core import Request
-from swarmlab.notation.key_values import labels
+from swarmlab.control_plane.agent.exec import Dependencies, Execute
+from swarmlab.control_plane.node.decision_core import Request
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.store import CommitSubscription, Committed, Snapshot
+from swarmlab.own_cluster.executors.docker.container import container_config
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.task_files import task_files
+from swarmlab.own_cluster.executors.template import context
 from swarmlab.serving.config import SchedulingConfig
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.executor import SimExecutor, TaskModel
-from swarmlab.store import CommitSubscription, Committed, Snapshot
 from swarmlab.testing import CPU, MIB
 
 T = TypeVar("T")

@@ -12,8 +12,8 @@ import pytest
 import swarmlab_plugins
 from command_line import run_command
 
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.plugin import Host, hookspecs
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 
 FOLDER = Path(__file__).parent
 MANUAL = FOLDER.parent.parent / "docs"
@@ -23,28 +23,28 @@ ELSEWHERE = dict.fromkeys(("--socket", "--quiet", "--help"), "about the command"
     "--no-resolve-image": "a registry: tests/cli/service/test_cli_image_digests.py",
     "--role": "several managers: tests/fleet",
     "--autolock": "several managers: tests/fleet",
-    "--cert-expiry": "real certificates: tests/daemon",
-    "--snapshot-interval": "a real log: tests/daemon",
+    "--cert-expiry": "real certificates: tests/own_cluster/daemon",
+    "--snapshot-interval": "a real log: tests/own_cluster/daemon",
     "--max-snapshots": "one value only",
     "usage_prometheus": "needs a server: tests/strategies/test_usage_prometheus.py",
-    "halt-after=": "tests/manager/rebalancer",
-    "no-return=": "tests/manager/rebalancer",
-    "stable=": "tests/manager/rebalancer",
-    "swarmlab.move.source": "a swarm of others: tests/attached_swarm",
-    "swarmlab.move.restore": "a swarm of others: tests/attached_swarm",
-    "swarmlab.move.repeat": "a swarm of others: tests/attached_swarm",
-    **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
-    **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
-    **dict.fromkeys(("def swarmlab_power(", "sleep"), "tests/experiment/test_sleeping_machines.py"),
-    "def swarmlab_measure(": "it decides nothing: tests/experiment/test_usage_of_runs.py",
-    "swarmlab.cluster": "Engine: tests/executors/docker",
-    "swarmlab.nodes": "a driver option: tests/overlay/test_overlay_managers.py",
+    "halt-after=": "tests/scheduling/rebalancer",
+    "no-return=": "tests/scheduling/rebalancer",
+    "stable=": "tests/scheduling/rebalancer",
+    "swarmlab.move.source": "a swarm of others: tests/attached/swarm",
+    "swarmlab.move.restore": "a swarm of others: tests/attached/swarm",
+    "swarmlab.move.repeat": "a swarm of others: tests/attached/swarm",
+    **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/laboratory/experiment/test_job_models.py"),
+    **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/laboratory/experiment/test_job_models.py"),
+    **dict.fromkeys(("def swarmlab_power(", "sleep"), "tests/laboratory/experiment/test_sleeping_machines.py"),
+    "def swarmlab_measure(": "it decides nothing: tests/laboratory/experiment/test_usage_of_runs.py",
+    "swarmlab.cluster": "Engine: tests/own_cluster/executors/docker",
+    "swarmlab.nodes": "a driver option: tests/own_cluster/overlay/test_overlay_managers.py",
     "swarmlab.internal": "a search domain",
     "swarmlab.service": "a file name",
     "swarmlab.sock": "a file name",
-    **dict.fromkeys(("swarmlab.gang.size", "swarmlab.io", "swarmlab.team"), "Kubernetes: tests/attached_kubernetes"),
-    **dict.fromkeys(("swarmlab.kube.node", "swarmlab.kube.pod"), "Kubernetes: tests/manager/scheduler/pods"),
-    "swarmlab.default-spread": "Kubernetes: tests/attached_kubernetes/test_default_spread.py",
+    **dict.fromkeys(("swarmlab.gang.size", "swarmlab.io", "swarmlab.team"), "Kubernetes: tests/attached/kubernetes"),
+    **dict.fromkeys(("swarmlab.kube.node", "swarmlab.kube.pod"), "Kubernetes: tests/scheduling/scheduler/pods"),
+    "swarmlab.default-spread": "Kubernetes: tests/attached/kubernetes/test_default_spread.py",
     "swarmlab.yml": "a file name",
     "swarmlab.tar.gz": "a file name",
 }

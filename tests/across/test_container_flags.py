@@ -4,12 +4,12 @@ import base64
 import json
 
 import pytest
-from executors.docker.mock_engine import MockEngine
+from own_cluster.executors.docker.mock_engine import MockEngine
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies
-from swarmlab.executors.docker import ContainerEngine, DockerExecutor
-from swarmlab.executors.node_facts import NodeFacts
+from swarmlab.control_plane.agent.exec import Dependencies
+from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
 
 #: {flag that may be repeated: its value, and the name with which `service update` removes it}
 LISTS = {

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab import api
-from swarmlab.manager.moves import PROMISE_EXTENSION
+from swarmlab.scheduling.moves import PROMISE_EXTENSION
 
 VOLUME = "--mount type=volume,source=rows,target=/data"
 

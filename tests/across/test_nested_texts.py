@@ -9,10 +9,10 @@ import pytest
 from swarmlab.api import SwarmlabError
 from swarmlab.api.go_template import GoTemplate
 from swarmlab.cli.rebalance.commands import _read_plan
-from swarmlab.compose.stack_file import read_stack
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.compose.stack_file import read_stack
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
-from swarmlab.traces.sources import open_trace
 
 DEEP = 30_000
 

@@ -14,7 +14,7 @@ from swarmlab import api
 from swarmlab.cli.attach.commands import server_directory
 from swarmlab.cli.completion.commands import candidates
 from swarmlab.cli.main import build_call
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 KUBECONFIG = """
 current-context: dev
@@ -107,7 +107,7 @@ opened = []
 sys.addaudithook(lambda event, args: opened.append(args[0]) if event == "open" and "kubeconfig" in str(args[0]) else 0)
 for line in sys.argv[1:]:
     main(line.split())
-starts = ("lightkube", "swarmlab.edges.kubernetes", "swarmlab.attached_kubernetes")
+starts = ("lightkube", "swarmlab.edges.kubernetes", "swarmlab.attached.kubernetes")
 print(bool(opened), any(name.startswith(starts) for name in sys.modules))
 """
 

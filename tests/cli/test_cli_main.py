@@ -31,7 +31,7 @@ from swarmlab.cli.connection.paths import SOCKET_PATH_BYTES
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_of
 from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.errors import CommandError, UsageError
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -224,7 +224,7 @@ def test_lists_load_neither_the_store_nor_other_large_parts(tmp_path: Path) -> N
 import sys
 from swarmlab.cli.main import main
 code = main(["node", "ls", "--socket", "{tmp_path}/none"])
-print(code, sorted({{"grpc", "numpy", "rich", "swarmlab.store"}} & set(sys.modules)))
+print(code, sorted({{"grpc", "numpy", "rich", "swarmlab.framework.store"}} & set(sys.modules)))
 """
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False

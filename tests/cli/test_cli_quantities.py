@@ -7,8 +7,8 @@ import pytest
 from swarmlab.api import SECOND
 from swarmlab.cli.output.formats import format_age, format_instant, plain
 from swarmlab.cli.service.logs import parse_since
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count, integer, positive, ratio, span
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count, integer, positive, ratio, span
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,7 @@ LEFT_OUT = {
     "systemctl ": "needs systemd; ManualMachine reads the installed unit file, and starts and stops the node process",
     "SWARM_SOCKET=/var/lib/swarmlab/swarmctl.sock swarmctl ": (
         "needs the registry of Go modules, since Debian has no swarmctl; "
-        "tests/daemon/test_swarmctl_socket.py sends its requests"
+        "tests/own_cluster/daemon/test_swarmctl_socket.py sends its requests"
     ),
 }
 ARCHIVE = "swarmlab.tar.gz"
@@ -199,7 +199,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
 
         with ManualSection("several-machines.md", "Restore one manager") as section:
             since_backup = await list_containers(m2)
-            await m2.type("rm -r /var/lib/swarmlab/certificates /var/lib/swarmlab/node.json")
+            await m2.type("rm -r /var/lib/swarmlab/certificates /var/lib/swarmlab/control_plane/node.json")
             await section.type_all(m2)
             await until_restored()
 

@@ -11,8 +11,8 @@ from swarmlab.api import StateError, TaskId
 from swarmlab.edges.directories import PASSABLE, PRIVATE, READABLE, create_directory
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc import sockets
-from swarmlab.executors import task_files
-from swarmlab.executors.task_files import TaskFile, TaskFiles, private_directory
+from swarmlab.own_cluster.executors import task_files
+from swarmlab.own_cluster.executors.task_files import TaskFile, TaskFiles, private_directory
 
 
 @pytest.fixture(params=[0o000, 0o022, 0o077, 0o277], ids=oct, autouse=True)

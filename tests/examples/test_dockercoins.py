@@ -16,7 +16,6 @@ from docker_engine import engine, engine_at
 from executor_harness import LiveExecutorHarness, docker_harness
 from msgspec.structs import replace
 
-from swarmlab.agent.exec import ControllerOperation
 from swarmlab.api import (
     Annotations,
     Driver,
@@ -29,10 +28,11 @@ from swarmlab.api import (
     ServiceSpec,
     Task,
 )
-from swarmlab.compose.stack_file import read_stack
+from swarmlab.control_plane.agent.exec import ControllerOperation
 from swarmlab.edges.loop_driver import LiveClock
-from swarmlab.executors.docker import ContainerEngine, DockerExecutor
-from swarmlab.executors.process import ProcessExecutor
+from swarmlab.formats.compose.stack_file import read_stack
+from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
+from swarmlab.own_cluster.executors.process import ProcessExecutor
 
 __all__ = ["engine", "engine_at"]
 

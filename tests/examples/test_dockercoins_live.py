@@ -11,8 +11,8 @@ from free_ports import free_port
 from live_cluster import live_cluster
 from waiting import wait_until
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 STACK = Path(__file__).resolve().parents[2] / "examples" / "dockercoins" / "stack.yml"
 #: Lets processes find each other at free ports, since another cluster may have the usual ones.

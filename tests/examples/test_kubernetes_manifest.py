@@ -13,11 +13,11 @@ import yaml
 from kubernetes_plane import API_SERVER, GATE, MANIFEST, deployment, is_ready, node, pod
 from waiting import wait_until
 
-from swarmlab.attached_kubernetes import rights
-from swarmlab.attached_kubernetes.messages import hint_request, open_gate_request, patch_request
-from swarmlab.attached_kubernetes.pod_mover import PodMover
-from swarmlab.attached_kubernetes.released_pods import DELETION_COST, HASH, SURPLUS, ReleaseNote, release_request
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.attached.kubernetes import rights
+from swarmlab.attached.kubernetes.messages import hint_request, open_gate_request, patch_request
+from swarmlab.attached.kubernetes.pod_mover import PodMover
+from swarmlab.attached.kubernetes.released_pods import DELETION_COST, HASH, SURPLUS, ReleaseNote, release_request
+from swarmlab.formats.kubernetes.objects import Pod
 
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
 HELD = {"swarmlab.io/held": "its gang is not complete"}

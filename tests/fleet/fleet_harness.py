@@ -36,12 +36,12 @@ from swarmlab.api import (
     UpdateConfig,
     seconds,
 )
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, unmount_below
-from swarmlab.daemon.recovery import view_with_log
+from swarmlab.control_plane.node import RecoveredState
 from swarmlab.edges.grpc.client import Client
-from swarmlab.node import RecoveredState
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon.recovery import view_with_log
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts, unmount_below
 
 LOOK_SECONDS = 0.15
 #: An election takes one to two seconds. Heartbeats are rare, since several idle fleets run during a test.

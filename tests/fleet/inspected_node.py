@@ -10,15 +10,15 @@ from interop.steps import Steps
 from waiting import with_timeout_flag
 
 from swarmlab.api import DaemonState
-from swarmlab.bench.host_node import HostNode
-from swarmlab.bench.ports.hosts import NetworkHost
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.daemon.recovery import view_with_log
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.stored_logs import open_raft_log
+from swarmlab.control_plane.node import RecoveredState
 from swarmlab.edges.grpc.client import Client
-from swarmlab.node import RecoveredState
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon.recovery import view_with_log
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
+from swarmlab.own_cluster.daemon.stored_logs import open_raft_log
+from swarmlab.studies.bench.host_node import HostNode
+from swarmlab.studies.bench.ports.hosts import NetworkHost
 
 LOOPBACK = "127.0.0.1"
 

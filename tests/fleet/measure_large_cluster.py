@@ -12,10 +12,10 @@ import time
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.bench.cluster import SOCKET, BenchCluster, connect, idle_service
-from swarmlab.bench.live import TICK_MS
-from swarmlab.bench.processes import BenchProcess, BenchProcesses
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.studies.bench.cluster import SOCKET, BenchCluster, connect, idle_service
+from swarmlab.studies.bench.live import TICK_MS
+from swarmlab.studies.bench.processes import BenchProcess, BenchProcesses
 
 #: Tasks of each service.
 REPLICAS = 50

@@ -16,9 +16,9 @@ from fleet.fleet_harness import TICKS, programs, running
 from fleet.manual_machine import OWN_ADDRESS, ManualHosts, ManualMachine, blocks, moved_exec_start
 from fleet.write_workload import WriteWorkload
 from swarmlab import api
-from swarmlab.bench.host_node import PORT
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.tls.credentials import CertificateDirectory
+from swarmlab.studies.bench.host_node import PORT
 
 MARKER, REPLICAS = f"9041{os.getpid()}", 4
 ARCHIVE = "swarmlab.tar.gz"

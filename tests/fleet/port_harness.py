@@ -13,7 +13,7 @@ import grpc
 from fleet.fleet_harness import FleetHarness
 from fleet.inspected_node import InspectedNode
 from swarmlab.api import ClusterId, Instant, NodeId, NodeRole, SigningRoot, seconds
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials

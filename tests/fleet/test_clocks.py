@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
-from daemon.swarm_harness import SwarmHarness, a_service
+from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 import swarmlab
 from swarmlab.api import MINUTE, Instant, InvalidSpec, NodeRole, TaskState
@@ -23,11 +23,11 @@ READ_THE_WALL_CLOCK = {
     "swarmlab/edges/kubernetes/local_plane.py": "the validity of the certificates of a control plane for tests",
     "swarmlab/edges/loop_driver.py": "where the instants of a process begin; from there on the monotonic clock counts",
     "swarmlab/edges/tls/terminator.py": "whether a certificate that is shown has ended",
-    "swarmlab/docker_api/events.py": "the time of a removal, and until when a docker client requests events",
-    "swarmlab/docker_api/networks.py": "the age of networks that a prune leaves",
-    "swarmlab/executors/docker/engine_events.py": "to compare with times of the Engine, whose clock is the same",
-    "swarmlab/relay/process.py": "the time of a cause that `doctor` shows",
-    "swarmlab/docker_api/system.py": "the time that `docker info` shows",
+    "swarmlab/own_cluster/docker_api/events.py": "the time of a removal, and until when a docker client requests events",
+    "swarmlab/own_cluster/docker_api/networks.py": "the age of networks that a prune leaves",
+    "swarmlab/own_cluster/executors/docker/engine_events.py": "to compare with times of the Engine, whose clock is the same",
+    "swarmlab/own_cluster/relay/process.py": "the time of a cause that `doctor` shows",
+    "swarmlab/own_cluster/docker_api/system.py": "the time that `docker info` shows",
 }
 
 
@@ -49,7 +49,7 @@ def test_who_reads_the_wall_clock_is_known() -> None:
     found = set()
     for path in root.rglob("*.py"):
         name = f"swarmlab/{path.relative_to(root).as_posix()}"
-        if name.startswith(("swarmlab/cli/", "swarmlab/bench/")) or name.endswith("_pb2.py"):
+        if name.startswith(("swarmlab/cli/", "swarmlab/studies/bench/")) or name.endswith("_pb2.py"):
             continue
         text = path.read_text()
         for node in ast.walk(ast.parse(text)) if MAYBE_A_CALL.search(text) else ():

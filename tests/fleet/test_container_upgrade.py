@@ -6,10 +6,10 @@ import pytest
 from interop.hosts import engine_programs
 
 from fleet.earlier_release import unpack_release
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import wait_until
-from swarmlab.bench.ports.hosts import read_text
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import wait_until
+from swarmlab.studies.bench.ports.hosts import read_text
 
 MISSING = missing_for_engines("nft", "redis-server", "redis-cli")
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs {MISSING}"), pytest.mark.timeout(900)]

@@ -13,9 +13,9 @@ import pytest
 from interop.hosts import engine_programs
 
 from swarmlab import api
-from swarmlab.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import wait_until
+from swarmlab.studies.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import wait_until
 
 MISSING = missing_for_engines()
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs {MISSING}"), pytest.mark.timeout(2400)]

@@ -7,9 +7,9 @@ from interop.hosts import engine_programs
 
 from fleet.earlier_release import unpack_release
 from fleet.test_container_upgrade import DOCKERD
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import wait_until
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import wait_until
 
 MISSING = missing_for_engines("nft", "redis-server", "redis-cli")
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs {MISSING}"), pytest.mark.timeout(1200)]

@@ -20,7 +20,7 @@ from swarmlab.api import (
     NodeRole,
 )
 from swarmlab.api.wire import codec, decode, to_bytes
-from swarmlab.ca import ConnectionPeer
+from swarmlab.control_plane.ca import ConnectionPeer
 from swarmlab.edges.grpc.authorisation import RAFT, RULES, forwarding_metadata
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.x509 import make_request

@@ -14,7 +14,7 @@ from waiting import wait_until
 from fleet.earlier_release import unpack_release
 from fleet.fleet_harness import FleetHarness, lacks_hosts
 from fleet.inspected_node import InspectedNode
-from swarmlab.bench.ports.hosts import read_text
+from swarmlab.studies.bench.ports.hosts import read_text
 
 #: Its relays have another protocol, and hold the sockets of the published ports themselves.
 RELEASE = "c5ae0875"
@@ -84,7 +84,11 @@ def client(member: InspectedNode) -> Iterator[Callable[[], tuple[list[str], list
 
 def relays(member: InspectedNode) -> set[int]:
     """Return the relay processes on the host of a node."""
-    return {pid for pid in member.host.pids() if "swarmlab.relay.main" in read_text(Path(f"/proc/{pid}/cmdline"))}
+    return {
+        pid
+        for pid in member.host.pids()
+        if "swarmlab.own_cluster.relay.main" in read_text(Path(f"/proc/{pid}/cmdline"))
+    }
 
 
 def has_new_relay(member: InspectedNode, earlier: int) -> bool:

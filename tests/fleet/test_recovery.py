@@ -9,7 +9,7 @@ import pytest
 from fleet.fleet_harness import FleetHarness, programs, running
 from fleet.inspected_node import InspectedNode
 from swarmlab.api import DaemonState, Instant, SigningRoot, seconds
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.x509 import issue, make_request
 

@@ -23,7 +23,7 @@ from board_files import BOARDS, GRAFANA, panels
 from free_ports import free_port
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.bench import polling
+from swarmlab.studies.bench import polling
 
 needs_prometheus = pytest.mark.skipif(
     shutil.which("prometheus") is None or shutil.which("promtool") is None,

@@ -5,10 +5,10 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import aiohttp
-from attached_swarm.fake_engine import engine
+from attached.swarm.fake_engine import engine
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
+from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 from swarmlab.serving.config import MetricsConfig
 
 

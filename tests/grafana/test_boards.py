@@ -10,7 +10,7 @@ from board_files import BOARDS, GRAFANA, panels
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
-from swarmlab.metrics.catalogue import CATALOGUE, Series
+from swarmlab.framework.metrics.catalogue import CATALOGUE, Series
 
 #: Suffixes of the series of a histogram or a summary.
 PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}

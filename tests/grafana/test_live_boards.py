@@ -219,7 +219,7 @@ def test_two_clusters_with_the_same_strategy_stay_apart(tmp_path: Path) -> None:
 ATTACH = """
 import asyncio, sys
 from pathlib import Path
-from swarmlab.attached_swarm import SwarmConfig, AttachedSwarm, SwarmConnection
+from swarmlab.attached.swarm import SwarmConfig, AttachedSwarm, SwarmConnection
 from swarmlab.serving.config import MetricsConfig
 from swarmlab.edges.docker import Engine
 

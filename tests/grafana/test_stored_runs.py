@@ -14,8 +14,8 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab.cli.laboratory import grafana_folder
-from swarmlab.experiment import simulate as simulation
-from swarmlab.experiment.measures import metric_info
+from swarmlab.laboratory.experiment import simulate as simulation
+from swarmlab.laboratory.experiment.measures import metric_info
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
 REJOIN = str(SCENARIOS / "rejoin.yml")

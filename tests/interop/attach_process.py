@@ -12,8 +12,8 @@ from kubernetes_plane import KubernetesPlane
 from waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.state import RebalancerState
 
 
 class AttachProcess:

@@ -13,9 +13,9 @@ from interop.engines_join import CREATE, IMAGE
 from interop.hosts import Hosts, tool, until
 from interop.steps import Steps
 
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.ports.hosts import NETWORK
-from swarmlab.bench.ports.hosts_streams import (
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.ports.hosts import NETWORK
+from swarmlab.studies.bench.ports.hosts_streams import (
     FILE_SERVER,
     STREAM_SERVER,
     ServerAddresses,

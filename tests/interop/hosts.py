@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 
-from swarmlab.bench.engine_hosts import EngineHost, EngineHosts, missing_for_engines
-from swarmlab.bench.polling import wait_until
-from swarmlab.bench.ports import hosts
+from swarmlab.studies.bench.engine_hosts import EngineHost, EngineHosts, missing_for_engines
+from swarmlab.studies.bench.polling import wait_until
+from swarmlab.studies.bench.ports import hosts
 
 Host, Hosts, missing = EngineHost, EngineHosts, missing_for_engines
 end, tool, run, missing_tools = hosts.end_process, hosts.find_tool, hosts.run_tool, hosts.missing_tools

@@ -3,7 +3,7 @@
 import json
 import shlex
 
-from attached_kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
+from attached.kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
 from kubernetes_plane import KubernetesPlane, deployment, node, pod

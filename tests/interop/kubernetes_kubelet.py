@@ -21,8 +21,8 @@ from interop.steps import Steps
 from kubernetes_plane import MANIFEST, KubernetesPlane, deployment, find_programs, is_ready
 from waiting import PATIENCE_SECONDS, wait_until
 
-from swarmlab.attached_kubernetes.pod_index import PodFacts, to_facts
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.attached.kubernetes.pod_index import PodFacts, to_facts
+from swarmlab.formats.kubernetes.objects import Pod
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 #: Notes its start and its end in a folder of the machine. It is ready after a second, and ends at SIGTERM.

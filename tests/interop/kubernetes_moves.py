@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from attached_kubernetes.move_witness import (
+from attached.kubernetes.move_witness import (
     RIGHTS,
     MoveWitness,
     budget,

@@ -6,7 +6,7 @@ import shlex
 import subprocess
 import sys
 
-from attached_kubernetes.move_witness import wait_for_counts
+from attached.kubernetes.move_witness import wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import find_events, safe_deployment, set_cordon, swarmlab, type_remedy
 from interop.kubernetes_search import create_local_volume, watchdog

@@ -1,4 +1,4 @@
-"""The search for harm, against a real control plane. tests/attached_kubernetes/harm_search.py has the cases.
+"""The search for harm, against a real control plane. tests/attached/kubernetes/harm_search.py has the cases.
 
 SWARMLAB_SEARCH_MINUTES    begin further cases for this time; by default, there is one case
 SWARMLAB_SEARCH_SEED       the first seed, or several with commas; by default, a random one
@@ -21,10 +21,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import yaml
-from attached_kubernetes.harm_invariants import HarmInvariants
-from attached_kubernetes.harm_search import IN_ZONES, NODES, URGENT, HarmCase
-from attached_kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of
-from attached_kubernetes.move_witness import MoveWitness
+from attached.kubernetes.harm_invariants import HarmInvariants
+from attached.kubernetes.harm_search import IN_ZONES, NODES, URGENT, HarmCase
+from attached.kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of
+from attached.kubernetes.move_witness import MoveWitness
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import swarmlab
 from kubernetes_plane import MANIFEST, KubernetesPlane, RequestRefused, deployment

@@ -10,7 +10,7 @@ from interop.engines_join import CREATE, IMAGE, check_active, docker
 from interop.hosts import Host, Hosts, until
 from interop.steps import Steps
 
-from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.node_cluster import NodeCluster
 
 #: A short tick: elections take 2 to 4 s instead of 10 to 20.
 FLAGS = ("--tick", "200")

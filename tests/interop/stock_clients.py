@@ -15,7 +15,7 @@ from interop.stock_stage import Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab import api
-from swarmlab.attached_swarm import connect_swarm
+from swarmlab.attached.swarm import connect_swarm
 
 #: What each client creates: four times `sleep 1000`.
 REPLICAS, COMMAND = 4, ("sleep", "1000")

@@ -20,7 +20,7 @@ from interop.stock_relay import DockerRelay
 from interop.stock_stage import SLOW, Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
-from swarmlab.attached_swarm.spec_edits import find_label
+from swarmlab.attached.swarm.spec_edits import find_label
 
 SINGLE = ("--label", "swarmlab.rebalance.allow=one-replica")
 STOP_FIRST = ("--label", "swarmlab.rebalance.order=stop-first")

@@ -14,14 +14,14 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from attached_swarm.swarmkit_model import Json
+from attached.swarm.swarmkit_model import Json
 from interop.hosts import until
 from interop.steps import Steps
 from interop.stock_harm import import_image
 from interop.stock_stage import Attached, Stage, attached
 from interop.stock_swarm import IMAGE, StockSwarm
 
-from swarmlab.attached_swarm.tripwire import CUT_SHORT
+from swarmlab.attached.swarm.tripwire import CUT_SHORT
 
 #: GiB of the workers.
 MEMORY = (4, 16, 8)

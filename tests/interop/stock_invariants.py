@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from typing import NamedTuple
 
-from attached_swarm.swarmkit_model import Json
+from attached.swarm.swarmkit_model import Json
 from interop.stock_scenarios import BROKEN, FIRST, GOOD, MovingService, StockScenario
 
 #: A mark delays restarts on its node. It may last for so many of swarmlab's readings, also if a killed process left it.

@@ -9,7 +9,7 @@ from interop.steps import Steps
 from interop.stock_stage import SLOW, Stage, attached
 from interop.stock_swarm import StockSwarm
 
-from swarmlab.attached_swarm.tripwire import CUT_SHORT
+from swarmlab.attached.swarm.tripwire import CUT_SHORT
 
 
 @contextlib.contextmanager

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from attached_swarm.mover_harness import MoverHarness
-from attached_swarm.swarmkit_model import Json, OutdatedVersionError
+from attached.swarm.mover_harness import MoverHarness
+from attached.swarm.swarmkit_model import Json, OutdatedVersionError
 from docker import APIClient
 from docker.errors import APIError, NotFound
 from interop import (
@@ -26,8 +26,8 @@ from interop.stock_stage import stage as stage
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import find_label, has_remains
-from swarmlab.manager.moves import MOVE_TIMEOUT
+from swarmlab.attached.swarm.spec_edits import find_label, has_remains
+from swarmlab.scheduling.moves import MOVE_TIMEOUT
 
 
 class ManagerApi:

@@ -3,7 +3,7 @@
 import random
 from typing import NamedTuple
 
-from attached_swarm.swarmkit_model import Json
+from attached.swarm.swarmkit_model import Json
 from interop.stock_swarm import IMAGE
 
 WORKERS = ("worker1", "worker2", "worker3")

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from attached_swarm.swarmkit_model import Json
+from attached.swarm.swarmkit_model import Json
 from interop.hosts import PATIENCE_SECONDS, SWARMLAB, Host, Hosts, end, tool, until
 from interop.steps import Steps
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
-from swarmlab.attached_swarm.spec_edits import find_label, has_remains
+from swarmlab.attached.swarm.spec_edits import find_label, has_remains
 
 #: The new task of a move needs this long, so that something can happen meanwhile.
 SLOW = ("--health-cmd", "true", "--health-interval", "4s")

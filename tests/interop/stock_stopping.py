@@ -11,8 +11,8 @@ from interop.stock_stage import Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab import api
-from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
-from swarmlab.store import Committed
+from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
+from swarmlab.framework.store import Committed
 
 STOP_FIRST = ("--label", "swarmlab.rebalance.order=stop-first")
 #: Lets the tasks of `a` and `b` change places once.

@@ -9,7 +9,7 @@ from fleet.inspected_node import InspectedNode
 from interop.hosts import Host, Hosts, until
 from interop.steps import Steps
 
-from swarmlab.bench.host_node import PORT
+from swarmlab.studies.bench.host_node import PORT
 
 IMAGE = "busybox:latest"
 CREATE = ("service", "create", "--detach", "--no-resolve-image", "--stop-grace-period", "1s")

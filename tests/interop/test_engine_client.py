@@ -8,9 +8,9 @@ from interop.hosts import missing
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions
+from swarmlab.control_plane.agent.exec import LogOptions
 from swarmlab.edges.docker import Engine
-from swarmlab.traces.formats.docker_swarm import read_swarm
+from swarmlab.laboratory.traces.formats.docker_swarm import read_swarm
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
 

@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
 
-from swarmlab.experiment.ab.comparison import ComparisonRules
-from swarmlab.experiment.ab.trial import TrialPlan
-from swarmlab.experiment.backends import JobResult, RunJob, run_job
-from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
+from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.experiment.backends import JobResult, RunJob, run_job
+from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 
 METRICS = ("pending_seconds_p99", "allocation_cpu", "fragmentation_cpu", "fragmentation_memory", "moves", "restarts")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
 from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import (
     MINUTE,
     Host,

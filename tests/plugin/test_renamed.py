@@ -9,7 +9,7 @@ import pytest
 from swarmlab.api.renamed import MOVED_MODULES, RENAMED
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import ClusterView, Host, QueuedJob, Strategy, Turn
-from swarmlab.plugin.hosting import queue_runner
+from swarmlab.plugin.hosting.queues import queue_runner
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 

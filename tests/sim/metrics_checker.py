@@ -1,10 +1,10 @@
 """Comparison of a manager's counted metrics with a recount of its store."""
 
 from swarmlab.api import TaskState, name_of
-from swarmlab.manager.meter.meter import StoreCounters
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.metrics.catalogue import CATALOGUE
-from swarmlab.metrics.registry import MetricRegistry
+from swarmlab.control_plane.manager.meter.meter import StoreCounters
+from swarmlab.framework.metrics.catalogue import CATALOGUE
+from swarmlab.framework.metrics.registry import MetricRegistry
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.sim import SimCluster
 
 

@@ -49,8 +49,8 @@ from swarmlab.api import (
     Version,
 )
 from swarmlab.api.quantities import generic_amount, generic_unit
+from swarmlab.framework.store import EMPTY, Committed, Snapshot, apply
 from swarmlab.sim import InvariantViolation, check_commit, check_converged, check_proposal
-from swarmlab.store import EMPTY, Committed, Snapshot, apply
 
 NEW, PENDING, ASSIGNED, RUNNING = TaskState.NEW, TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING
 SHUTDOWN, FAILED, COMPLETE = TaskState.SHUTDOWN, TaskState.FAILED, TaskState.COMPLETE

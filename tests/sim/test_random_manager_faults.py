@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.node import Replica
-from swarmlab.node.leader_term import Answer
-from swarmlab.node.ports import Done
+from swarmlab.control_plane.node import Replica
+from swarmlab.control_plane.node.leader_term import Answer
+from swarmlab.control_plane.node.ports import Done
 from swarmlab.sim import Scenario, SeedResult, draw_manager_scenario, load_scenario, run_seed, write_scenario
 from swarmlab.sim.managers.disk import SimDisk
 

@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from swarmlab.node import MemberLifecycle
-from swarmlab.node.address_book import AddressBook
-from swarmlab.node.raft_cluster import MembershipChangeQueue, RaftCluster
-from swarmlab.raft import Raft
+from swarmlab.control_plane.node import MemberLifecycle
+from swarmlab.control_plane.node.address_book import AddressBook
+from swarmlab.control_plane.node.raft_cluster import MembershipChangeQueue, RaftCluster
+from swarmlab.control_plane.raft import Raft
 from swarmlab.sim import run_operations
 from swarmlab.sim.soak.state_directory import SimStateDirectory
 

@@ -10,8 +10,9 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host
+from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.sim import (
     InvariantViolation,
     SimCluster,
@@ -23,7 +24,6 @@ from swarmlab.sim import (
     write_scenario,
 )
 from swarmlab.sim.scenarios.scenario import EventEntry
-from swarmlab.store import Committed
 
 
 @pytest.mark.search(2)

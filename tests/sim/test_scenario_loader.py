@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec, RestartCondition, seconds
-from swarmlab.component.virtual_time import RandomDuration
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.sim import TaskModel, load_scenario, run_scenario
 
 GOOD = """

@@ -6,7 +6,7 @@ import pytest
 from test_scenario_loader import _error, _write
 
 from swarmlab.api import Precondition, seconds
-from swarmlab.component.virtual_time import RandomDuration
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host
 from swarmlab.sim import load_scenario, play_scenario
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig

@@ -32,9 +32,10 @@ from swarmlab.api import (
     Update,
     seconds,
 )
-from swarmlab.component import Effect, Propose
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.manager.controlapi import create_service, remove_service, update_node, update_service
+from swarmlab.control_plane.manager.controlapi import create_service, remove_service, update_node, update_service
+from swarmlab.framework.component import Effect, Propose
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.sim import (
     CommitModel,
@@ -45,7 +46,6 @@ from swarmlab.sim import (
     running_by_node,
     unsettled_reasons,
 )
-from swarmlab.store import Committed, Snapshot
 
 SLOW = CommitModel(delay=RandomDuration(median=seconds(0.05), sigma=1.0))
 MACHINE = Resources(nano_cpus=4 * 10**9, memory_bytes=2**32)

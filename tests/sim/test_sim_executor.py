@@ -1,6 +1,6 @@
 """Simulated executor: durations and failures follow the model, in virtual time.
 
-`tests/executors/test_executor_contract.py` runs the tests of all executors on it, in real time.
+`tests/own_cluster/executors/test_executor_contract.py` runs the tests of all executors on it, in real time.
 """
 
 import random
@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import pytest
 
-from swarmlab.agent.exec import ControllerOperation, Execute, Executed, Interrupt
 from swarmlab.api import Annotations, ContainerSpec, ServiceId, Task, TaskId, TaskSpec, between, seconds
-from swarmlab.component.virtual_time import EventQueue, RandomDuration
+from swarmlab.control_plane.agent.exec import ControllerOperation, Execute, Executed, Interrupt
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration
 from swarmlab.sim import ExecutorModel, SimExecutor, TaskModel
 
 PREPARE, START, WAIT = ControllerOperation.PREPARE, ControllerOperation.START, ControllerOperation.WAIT

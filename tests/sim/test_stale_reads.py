@@ -8,9 +8,9 @@ from isolation import heal, isolate
 from test_sim_cluster import make
 
 from swarmlab.api import NameConflict, after, seconds
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.node import Replica
-from swarmlab.node.leader_term import Answer
+from swarmlab.control_plane.node import Replica
+from swarmlab.control_plane.node.leader_term import Answer
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.sim.managers.replicated_managers import ReplicatedManagers
 from swarmlab.sim.scenarios import client_workload
 from swarmlab.sim.scenarios.client_workload import ClientWorkload

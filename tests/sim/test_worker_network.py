@@ -4,7 +4,7 @@ import random
 from typing import Any
 
 from swarmlab.api import Duration, between, seconds
-from swarmlab.component.virtual_time import EventQueue, RandomDuration
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration
 from swarmlab.sim import NetworkModel, WorkerNetwork
 
 PLAIN = NetworkModel(delay=RandomDuration(median=seconds(0.001)))

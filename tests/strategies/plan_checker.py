@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from swarmlab.api import Availability, Duration, Node, NodeState, Service, Task, TaskState
-from swarmlab.manager.rebalancer import RebalancerState
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move, Trigger
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer import RebalancerState
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing import SchedulerHarness
 
 #: No budgets and no minimum age.

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.request import Request, urlopen
 
-#: The first line of every report; `swarmlab.experiment.reports.markdown` writes it.
+#: The first line of every report; `swarmlab.laboratory.reports.markdown` writes it.
 MARKER = "<!-- swarmlab-ab -->"
 #: Maximum size of a job summary, in bytes. Source: GitHub, "Adding a job summary".
 SUMMARY_LIMIT = 1 << 20

@@ -10,6 +10,6 @@ if the process dies, and who takes it back. The requests are built in `messages`
 and `released_pods`.
 """
 
-from swarmlab.attached_kubernetes.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+from swarmlab.attached.kubernetes.attached_kubernetes import AttachedKubernetes, KubernetesConfig
 
 __all__ = ["AttachedKubernetes", "KubernetesConfig"]

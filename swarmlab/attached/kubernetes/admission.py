@@ -13,12 +13,12 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import INVALID_LABELS, PLACED_BY, WORKLOAD
-from swarmlab.kubernetes.workloads import is_about_pods
-from swarmlab.manager.job_labels import GANG_LABEL
-from swarmlab.manager.scheduler.columns.demand import is_active
+from swarmlab.formats.kubernetes.store_labels import INVALID_LABELS, PLACED_BY, WORKLOAD
+from swarmlab.formats.kubernetes.workloads import is_about_pods
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import parse_switch
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.job_labels import GANG_LABEL
+from swarmlab.scheduling.scheduler.columns.demand import is_active
 
 #: Most pods that are offered and not written yet. More are offered when half of them are done.
 WINDOW = 256

@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from swarmlab.attached_kubernetes.messages import GATE, SCHEDULER_NAME
-from swarmlab.attached_kubernetes.placing_writes import HELD, PendingNote
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.attached.kubernetes.messages import GATE, SCHEDULER_NAME
+from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote
+from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
 
 
 class PlacingStep(Enum):

@@ -12,17 +12,17 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
-from swarmlab.attached_kubernetes.kubernetes_core import LISTED, KubernetesCore, KubernetesPorts
-from swarmlab.attached_kubernetes.messages import (
+from swarmlab.attached.kubernetes.cluster_watches import ClusterWatches
+from swarmlab.attached.kubernetes.kubernetes_core import LISTED, KubernetesCore, KubernetesPorts
+from swarmlab.attached.kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
     KubernetesAnswer,
     KubernetesRequest,
     ObjectsSeen,
 )
-from swarmlab.attached_kubernetes.pod_mover import PodMover
-from swarmlab.attached_kubernetes.rights import WRITING, find_missing_rights, to_reading_rights
+from swarmlab.attached.kubernetes.pod_mover import PodMover
+from swarmlab.attached.kubernetes.rights import WRITING, find_missing_rights, to_reading_rights
 from swarmlab.edges.kubernetes import (
     KubernetesClient,
     KubernetesError,
@@ -32,13 +32,13 @@ from swarmlab.edges.kubernetes import (
     connect_kubernetes,
 )
 from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.manager.rebalancer.pauses import Pauses
-from swarmlab.manager.rebalancer.state import RebalancerState, load_state, state_changes
-from swarmlab.manager.scheduler.pods.default_spread import gives_up_spreading
-from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.host import LIMITS
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.scheduling.rebalancer.pauses import Pauses
+from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state, state_changes
+from swarmlab.scheduling.scheduler.pods.default_spread import gives_up_spreading
 from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 
 #: Seconds between two readings of the rights; and of the Lease, by a process that does not write.

@@ -12,15 +12,21 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.asking_pod import way_of
-from swarmlab.attached_kubernetes.hint_reclaimer import has_hint
-from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
-from swarmlab.attached_kubernetes.preemptions import is_victim
+from swarmlab.attached.kubernetes.asking_pod import way_of
+from swarmlab.attached.kubernetes.hint_reclaimer import has_hint
+from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges
+from swarmlab.attached.kubernetes.preemptions import is_victim
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, ListPage, WatchBroken
-from swarmlab.kubernetes.decoding import ObjectDecoder, ObjectIdentity, read_identity, validate_node, validate_pod
-from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, ObjectMeta, Pod, PodSpec
-from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
-from swarmlab.kubernetes.workloads import find_unknown_fields
+from swarmlab.formats.kubernetes.decoding import (
+    ObjectDecoder,
+    ObjectIdentity,
+    read_identity,
+    validate_node,
+    validate_pod,
+)
+from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, ObjectMeta, Pod, PodSpec
+from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.formats.kubernetes.workloads import find_unknown_fields
 
 T = TypeVar("T", KubernetesNode, Pod)
 

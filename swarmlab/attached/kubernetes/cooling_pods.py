@@ -21,13 +21,13 @@ import numpy as np
 from msgspec import Struct
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
-from swarmlab.manager.rebalancer.rules import is_closed
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.attached.kubernetes.pod_index import PodFacts, PodIndex
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.guards.rules import is_closed
+from swarmlab.scheduling.rebalancer.state import load_state
+from swarmlab.scheduling.scheduler import filters
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Pause between two attempts to move a failed pod back, and for how long they are made.
 RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)

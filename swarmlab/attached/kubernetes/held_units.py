@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import COUNTED, generic_supplies, held_units, reservation_of
 from swarmlab.plugin import WHOLE, split_device_request
 from swarmlab.plugin.nodes import families
+from swarmlab.scheduling.scheduler.columns.demand import COUNTED, generic_supplies, held_units, reservation_of
 
 
 def needs_devices(spec: api.TaskSpec) -> bool:

@@ -21,16 +21,16 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.asking_pod import was_rejected
-from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, PodsSeen, patch_request
-from swarmlab.attached_kubernetes.mirror import pod_name
-from swarmlab.attached_kubernetes.preemptions import PREEMPTION_TIME, is_victim
-from swarmlab.attached_kubernetes.write_queue import MOST_SENT
-from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
-from swarmlab.kubernetes.decoding import ObjectDecoder
-from swarmlab.kubernetes.objects import KubernetesValue, Pod
-from swarmlab.manager.job_labels import priority_of
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.attached.kubernetes.asking_pod import was_rejected
+from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, PodsSeen, patch_request
+from swarmlab.attached.kubernetes.mirror import pod_name
+from swarmlab.attached.kubernetes.preemptions import PREEMPTION_TIME, is_victim
+from swarmlab.attached.kubernetes.write_queue import MOST_SENT
+from swarmlab.formats.kubernetes.decoding import ObjectDecoder
+from swarmlab.formats.kubernetes.objects import KubernetesValue, Pod
+from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.facts.job_labels import priority_of
 
 #: Longer than kube-scheduler's longest back-off, which is 10 s.
 RETRY_TIME = api.Duration(15 * api.SECOND)

@@ -7,22 +7,22 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.asking_pod import PlacingStep
-from swarmlab.attached_kubernetes.hint_reclaimer import HintReclaimer
-from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
-from swarmlab.attached_kubernetes.mirror import KubernetesMirror, age_key, pod_name
-from swarmlab.attached_kubernetes.placer import PodPlacer, RefreshPods
-from swarmlab.attached_kubernetes.pod_mover import PodMover
-from swarmlab.component import Component, Event, effect_handler
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
-from swarmlab.kubernetes.workloads import find_unmodelled
-from swarmlab.manager.scheduler.scheduler import TICK, Scheduler
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.node import Ports
+from swarmlab.attached.kubernetes.asking_pod import PlacingStep
+from swarmlab.attached.kubernetes.hint_reclaimer import HintReclaimer
+from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
+from swarmlab.attached.kubernetes.mirror import KubernetesMirror, age_key, pod_name
+from swarmlab.attached.kubernetes.placer import PodPlacer, RefreshPods
+from swarmlab.attached.kubernetes.pod_mover import PodMover
+from swarmlab.control_plane.node import Ports
+from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.formats.kubernetes.workloads import find_unmodelled
+from swarmlab.framework.component import Component, Event, effect_handler
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host, Strategy
+from swarmlab.scheduling.scheduler.scheduler import TICK, Scheduler
 from swarmlab.serving.attached_core import AttachedCore
-from swarmlab.store import Committed
 
 #: Most pods in a list of the status.
 LISTED = 20

@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from swarmlab.attached_kubernetes.pod_index import PodIndex
-from swarmlab.attached_kubernetes.workload_index import ReplicaSet, WorkloadIndex
+from swarmlab.attached.kubernetes.pod_index import PodIndex
+from swarmlab.attached.kubernetes.workload_index import ReplicaSet, WorkloadIndex
 
 
 class LackingPods(NamedTuple):

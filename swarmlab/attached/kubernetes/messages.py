@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.component import Effect, Event
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.framework.component import Effect, Event
 
 #: The scheduling gate of pods that ask for a hint, and the `schedulerName` of those that ask for a binding.
 GATE, SCHEDULER_NAME = "swarmlab.io/placement", "swarmlab"

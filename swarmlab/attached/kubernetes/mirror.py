@@ -19,16 +19,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.held_units import choose_held_units, needs_devices
-from swarmlab.attached_kubernetes.released_pods import is_released, to_owner_pod
-from swarmlab.attached_kubernetes.workload_table import SPEC_VERSION, WorkloadTable
-from swarmlab.kubernetes.decoding import to_instant
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.kubernetes.store_labels import AT_GATES, BY_HINT, HINT, KUBERNETES, PLACED_BY
-from swarmlab.kubernetes.workloads import to_node
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED
+from swarmlab.attached.kubernetes.held_units import choose_held_units, needs_devices
+from swarmlab.attached.kubernetes.released_pods import is_released, to_owner_pod
+from swarmlab.attached.kubernetes.workload_table import SPEC_VERSION, WorkloadTable
+from swarmlab.formats.kubernetes.decoding import to_instant
+from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.formats.kubernetes.store_labels import AT_GATES, BY_HINT, HINT, KUBERNETES, PLACED_BY
+from swarmlab.formats.kubernetes.workloads import to_node
+from swarmlab.framework.store import Store
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
-from swarmlab.store import Store
 
 _NEW, _PENDING, _ASSIGNED = api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.ASSIGNED
 _REMOVED = api.ChangeKind.REMOVED

@@ -6,10 +6,10 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import GATE
-from swarmlab.attached_kubernetes.pod_index import STATELESS, OwnerKey, PodFacts, PodIndex
-from swarmlab.attached_kubernetes.released_pods import HASH, RELEASED
-from swarmlab.attached_kubernetes.workload_index import (
+from swarmlab.attached.kubernetes.messages import GATE
+from swarmlab.attached.kubernetes.pod_index import STATELESS, OwnerKey, PodFacts, PodIndex
+from swarmlab.attached.kubernetes.released_pods import HASH, RELEASED
+from swarmlab.attached.kubernetes.workload_index import (
     Deployment,
     DisruptionBudget,
     KubernetesService,
@@ -18,8 +18,11 @@ from swarmlab.attached_kubernetes.workload_index import (
     WorkloadObject,
     find_selecting_groups,
 )
-from swarmlab.kubernetes.objects import Labels
-from swarmlab.manager.moves import (
+from swarmlab.formats.kubernetes.objects import Labels
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import MoveRules
+from swarmlab.plugin.move_rules import NODE_ADDRESS
+from swarmlab.scheduling.moves import (
     ORDER,
     PROMISE_EXTENSION,
     START_FIRST,
@@ -28,9 +31,6 @@ from swarmlab.manager.moves import (
     promise_id,
     to_promise_resource,
 )
-from swarmlab.plugin import MoveRules
-from swarmlab.plugin.move_rules import NODE_ADDRESS
-from swarmlab.store import Snapshot
 
 ROLLOUT = "a rollout of its Deployment is under way"
 BEING_MOVED = "one of its pods is being moved"

@@ -7,14 +7,14 @@ still being moved. So a report waits until all changed promises are stored.
 from collections.abc import Container, Iterator
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import KubernetesAnswer, event_request
-from swarmlab.attached_kubernetes.move_promises import PromiseWriter
-from swarmlab.attached_kubernetes.pod_index import OwnerKey
-from swarmlab.attached_kubernetes.workload_index import WorkloadIndex
-from swarmlab.component import Effect, Event, PostEvent, Propose, Record
-from swarmlab.manager.moves import REBALANCER
+from swarmlab.attached.kubernetes.messages import KubernetesAnswer, event_request
+from swarmlab.attached.kubernetes.move_promises import PromiseWriter
+from swarmlab.attached.kubernetes.pod_index import OwnerKey
+from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
+from swarmlab.framework.component import Effect, Event, PostEvent, Propose, Record
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.moves import REBALANCER
 
 #: Tag of the requests that create events. They are not repeated.
 EVENT_TAG = "event"

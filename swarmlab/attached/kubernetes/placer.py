@@ -17,27 +17,27 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.admission import PodAdmission, find_label_fault, gang_of
-from swarmlab.attached_kubernetes.asking_pod import AskingPod, PlacingStep, was_left_waiting, was_rejected, way_of
-from swarmlab.attached_kubernetes.messages import (
+from swarmlab.attached.kubernetes.admission import PodAdmission, find_label_fault, gang_of
+from swarmlab.attached.kubernetes.asking_pod import AskingPod, PlacingStep, was_left_waiting, was_rejected, way_of
+from swarmlab.attached.kubernetes.messages import (
     SCHEDULER_NAME,
     ActingChanged,
     KubernetesAnswer,
     KubernetesRequest,
     PodsSeen,
 )
-from swarmlab.attached_kubernetes.mirror import PodRole, age_key, pod_name
-from swarmlab.attached_kubernetes.placing_writes import HELD, PendingNote, to_decision_request, to_note_request
-from swarmlab.attached_kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
-from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
-from swarmlab.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
-from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.gangs import GANG
+from swarmlab.attached.kubernetes.mirror import PodRole, age_key, pod_name
+from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote, to_decision_request, to_note_request
+from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
+from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
+from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
+from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Host
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, QUEUED
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.gangs import GANG
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
 _TIMER = "due"

@@ -6,7 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import (
+from swarmlab.attached.kubernetes.messages import (
     KubernetesRequest,
     event_request,
     hint_request,
@@ -14,8 +14,8 @@ from swarmlab.attached_kubernetes.messages import (
     patch_request,
     pod_path,
 )
-from swarmlab.attached_kubernetes.write_queue import PodWrite
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.attached.kubernetes.write_queue import PodWrite
+from swarmlab.formats.kubernetes.objects import Pod
 
 #: Annotation of a pod that swarmlab holds at the gate on purpose: the reason.
 HELD = "swarmlab.io/held"

@@ -15,18 +15,18 @@ from typing import TypeAlias
 import numpy as np
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import PodsSeen
-from swarmlab.attached_kubernetes.placer import PodPlacer, RefreshPods
-from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
-from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, PodMove
-from swarmlab.attached_kubernetes.workload_index import WorkloadIndex
-from swarmlab.component import Effect, PostEvent
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.attached.kubernetes.messages import PodsSeen
+from swarmlab.attached.kubernetes.placer import PodPlacer, RefreshPods
+from swarmlab.attached.kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached.kubernetes.pod_move import ANSWER_TIME, PodMove
+from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
+from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.framework.component import Effect, PostEvent
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Placement
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler import filters
+from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Returns the cluster at a commit, as the scheduler sees it.
 ViewFunction: TypeAlias = Callable[[Snapshot, api.Instant], SchedulerView]

@@ -8,8 +8,8 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import GATE, SCHEDULER_NAME
-from swarmlab.attached_kubernetes.released_pods import (
+from swarmlab.attached.kubernetes.messages import GATE, SCHEDULER_NAME
+from swarmlab.attached.kubernetes.released_pods import (
     DELETION_COST,
     HASH,
     SURPLUS,
@@ -17,9 +17,9 @@ from swarmlab.attached_kubernetes.released_pods import (
     read_note,
     to_owner_pod,
 )
-from swarmlab.kubernetes.decoding import to_instant
-from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition, Quantity
-from swarmlab.kubernetes.pod_mounts import SAFE_TO_EVICT
+from swarmlab.formats.kubernetes.decoding import to_instant
+from swarmlab.formats.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition, Quantity
+from swarmlab.formats.kubernetes.pod_mounts import SAFE_TO_EVICT
 from swarmlab.plugin import MoveRules
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
 

@@ -39,13 +39,13 @@ from msgspec import Struct
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.attached_kubernetes.move_promises import ROLLOUT, find_protection, has_ready_replicas
-from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
-from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote, to_suffix
-from swarmlab.attached_kubernetes.workload_index import Deployment, ReplicaSet, WorkloadIndex
-from swarmlab.manager.moves import MOVE_TIMEOUT, FailureScope
+from swarmlab.attached.kubernetes.move_promises import ROLLOUT, find_protection, has_ready_replicas
+from swarmlab.attached.kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached.kubernetes.released_pods import HASH, ReleaseNote, to_suffix
+from swarmlab.attached.kubernetes.workload_index import Deployment, ReplicaSet, WorkloadIndex
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, FailureScope
 
 #: Time for the API server or a controller to do its part.
 ANSWER_TIME = api.Duration(30 * api.SECOND)

@@ -45,10 +45,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes import released_pods
-from swarmlab.attached_kubernetes.cooling_pods import RETURN_BACKOFF, CoolingPods, find_way_back
-from swarmlab.attached_kubernetes.lacking_pods import LackingPods, find_lacking_pods
-from swarmlab.attached_kubernetes.messages import (
+from swarmlab.attached.kubernetes import released_pods
+from swarmlab.attached.kubernetes.cooling_pods import RETURN_BACKOFF, CoolingPods, find_way_back
+from swarmlab.attached.kubernetes.lacking_pods import LackingPods, find_lacking_pods
+from swarmlab.attached.kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
     KubernetesAnswer,
@@ -58,18 +58,20 @@ from swarmlab.attached_kubernetes.messages import (
     hint_request,
     open_gate_request,
 )
-from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
-from swarmlab.attached_kubernetes.move_reporter import EVENT_TAG, MoveReporter
-from swarmlab.attached_kubernetes.pod_claims import RESERVING_TIME, PodClaims, ViewFunction, find_lack
-from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
-from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
-from swarmlab.attached_kubernetes.preemptions import PreemptionMonitor
-from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
-from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
-from swarmlab.attached_kubernetes.write_queue import PodWrite, WriteKind, WriteQueue, is_refusal
-from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Proposed, Record, SetTimer, TimerFired
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.manager.moves import (
+from swarmlab.attached.kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
+from swarmlab.attached.kubernetes.move_reporter import EVENT_TAG, MoveReporter
+from swarmlab.attached.kubernetes.pod_claims import RESERVING_TIME, PodClaims, ViewFunction, find_lack
+from swarmlab.attached.kubernetes.pod_index import PodFacts, PodIndex
+from swarmlab.attached.kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
+from swarmlab.attached.kubernetes.preemptions import PreemptionMonitor
+from swarmlab.attached.kubernetes.released_pods import HASH, ReleaseNote
+from swarmlab.attached.kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
+from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteKind, WriteQueue, is_refusal
+from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.framework.component import CancelTimer, Effect, Event, PostEvent, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
+from swarmlab.plugin import Move
+from swarmlab.scheduling.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
     MOVED,
@@ -85,9 +87,7 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
     move_record,
 )
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Move
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.rebalancer.state import load_state
 
 _TIMER = "moves"
 #: The names of writes in the log, where they differ from their kinds.
@@ -101,7 +101,7 @@ _OWNER_RIGHT = (
 
 
 class PodMover:
-    """The mover of Kubernetes; see `swarmlab.manager.moves`. It also ends the moves of killed instances.
+    """The mover of Kubernetes; see `swarmlab.scheduling.moves`. It also ends the moves of killed instances.
 
     `ReturnRequested` needs nothing: a move that fails leaves the old pod, or the mover has begun the return itself.
 

@@ -7,8 +7,8 @@ holds room on its node, or has passed the gate without a node and has a higher p
 from collections.abc import Iterable, Iterator
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.pod_index import PodFacts
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.attached.kubernetes.pod_index import PodFacts
+from swarmlab.formats.kubernetes.objects import Pod
 
 #: kube-scheduler marks its victims after it has written the refusal.
 PREEMPTION_TIME = api.Duration(3 * api.SECOND)

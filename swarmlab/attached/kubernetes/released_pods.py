@@ -16,8 +16,8 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import KubernetesRequest, patch_request, pod_path
-from swarmlab.kubernetes.objects import OwnerReference, Pod
+from swarmlab.attached.kubernetes.messages import KubernetesRequest, patch_request, pod_path
+from swarmlab.formats.kubernetes.objects import OwnerReference, Pod
 
 HASH = "pod-template-hash"
 #: Label of a released pod, with which people find it.

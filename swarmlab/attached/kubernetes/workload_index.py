@@ -11,10 +11,10 @@ from msgspec import field
 from msgspec.structs import fields
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import GATE, KindUnreadable, ObjectsSeen
-from swarmlab.attached_kubernetes.pod_index import OwnerKey
-from swarmlab.kubernetes.decoding import ObjectDecoder, read_identity
-from swarmlab.kubernetes.objects import (
+from swarmlab.attached.kubernetes.messages import GATE, KindUnreadable, ObjectsSeen
+from swarmlab.attached.kubernetes.pod_index import OwnerKey
+from swarmlab.formats.kubernetes.decoding import ObjectDecoder, read_identity
+from swarmlab.formats.kubernetes.objects import (
     KubernetesValue,
     Labels,
     LabelSelector,

@@ -22,12 +22,18 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.pod_index import find_veto
-from swarmlab.kubernetes.objects import Labels, Pod
-from swarmlab.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
-from swarmlab.kubernetes.workloads import POLICY_LABELS, family_key, to_service_spec, workload_key, workload_name
-from swarmlab.manager.controlapi.services import find_invalid_labels
+from swarmlab.attached.kubernetes.pod_index import find_veto
+from swarmlab.control_plane.manager.controlapi.services import find_invalid_labels
+from swarmlab.formats.kubernetes.objects import Labels, Pod
+from swarmlab.formats.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
+from swarmlab.formats.kubernetes.workloads import (
+    POLICY_LABELS,
+    family_key,
+    to_service_spec,
+    workload_key,
+    workload_name,
+)
 from swarmlab.plugin import MoveRules, parse_switch
 
 #: The version of all services and of all bound tasks. With different ones, a service would count as being updated.

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from typing import Literal, NamedTuple
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import KubernetesAnswer, KubernetesRequest
+from swarmlab.attached.kubernetes.messages import KubernetesAnswer, KubernetesRequest
 
 #: Most requests of one component under way. They cannot be taken back, so there are few.
 MOST_SENT = 16

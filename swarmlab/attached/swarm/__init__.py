@@ -9,8 +9,8 @@ Never: runs tasks or replaces a manager.
 from typing import TYPE_CHECKING
 
 from swarmlab.api.renamed import serve_old_names
-from swarmlab.attached_swarm.attached_swarm import AttachedSwarm, SwarmConfig
-from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
+from swarmlab.attached.swarm.attached_swarm import AttachedSwarm, SwarmConfig
+from swarmlab.attached.swarm.swarm_connection import SwarmConnection, connect_swarm
 
 __all__ = ["AttachedSwarm", "SwarmConfig", "SwarmConnection", "connect_swarm"]
 

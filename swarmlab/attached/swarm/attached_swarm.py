@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, aclosing, suppress
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached_swarm.mover_messages import (
+from swarmlab.attached.swarm.mirror import PATHS, SwarmMirror
+from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
     ReadService,
@@ -17,16 +17,16 @@ from swarmlab.attached_swarm.mover_messages import (
     ServiceRead,
     WriteService,
 )
-from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
-from swarmlab.attached_swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
-from swarmlab.attached_swarm.swarm_core import SwarmCore
-from swarmlab.attached_swarm.swarm_logs import read_logs
-from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
-from swarmlab.component import Event, effect_handler
+from swarmlab.attached.swarm.node_marks import MarkNode, UnmarkNode
+from swarmlab.attached.swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
+from swarmlab.attached.swarm.swarm_core import SwarmCore
+from swarmlab.attached.swarm.swarm_logs import read_logs
+from swarmlab.attached.swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
 from swarmlab.edges.loop_driver import new_seed
-from swarmlab.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.framework.component import Event, effect_handler
+from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.framework.store import Snapshot
 from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
-from swarmlab.store import Snapshot
 
 #: Seconds between two readings of a kind, if no event comes. Tasks have no events in Docker's API.
 _PERIODS: Mapping[type[api.StoreObject], float] = {

@@ -27,9 +27,9 @@ from typing import NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
-from swarmlab.attached_swarm.spec_edits import (
+from swarmlab.attached.swarm.move_attempt import BEGIN_TIMEOUT
+from swarmlab.attached.swarm.reading import FAILURES, ServiceReading, find_live, is_running
+from swarmlab.attached.swarm.spec_edits import (
     NOT_DUE,
     Json,
     differs,
@@ -40,7 +40,7 @@ from swarmlab.attached_swarm.spec_edits import (
     to_placement_digest,
     with_repeat_label,
 )
-from swarmlab.attached_swarm.temporary_specs import find_repair
+from swarmlab.attached.swarm.temporary_specs import find_repair
 
 
 class RevertedUpdate(NamedTuple):

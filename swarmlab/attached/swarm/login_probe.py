@@ -3,12 +3,12 @@
 from msgspec import Struct
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import UPDATED, MoveAttempt, PendingReturns, SpecWrite
-from swarmlab.attached_swarm.reading import ServiceReading, is_running
-from swarmlab.attached_swarm.spec_edits import EVICT, Json, find_label
-from swarmlab.attached_swarm.temporary_specs import find_open_nodes, is_restored, to_next_probe_spec, to_probe_spec
-from swarmlab.manager.moves import START_FIRST
-from swarmlab.store import Snapshot
+from swarmlab.attached.swarm.move_attempt import UPDATED, MoveAttempt, PendingReturns, SpecWrite
+from swarmlab.attached.swarm.reading import ServiceReading, is_running
+from swarmlab.attached.swarm.spec_edits import EVICT, Json, find_label
+from swarmlab.attached.swarm.temporary_specs import find_open_nodes, is_restored, to_next_probe_spec, to_probe_spec
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.moves import START_FIRST
 
 #: SwarmKit needs far less to create a task after a write.
 PROBE_TIME = api.SECOND

@@ -10,12 +10,12 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover_messages import RemainsRead
-from swarmlab.attached_swarm.node_marks import find_mark, to_owner_node
-from swarmlab.attached_swarm.promises import make_promise
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.spec_edits import has_remains, to_owner_service
-from swarmlab.docker_json import (
+from swarmlab.attached.swarm.mover_messages import RemainsRead
+from swarmlab.attached.swarm.node_marks import find_mark, to_owner_node
+from swarmlab.attached.swarm.promises import make_promise
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.spec_edits import has_remains, to_owner_service
+from swarmlab.formats.docker_json import (
     TaskReader,
     cluster_from_json,
     network_from_json,
@@ -23,9 +23,9 @@ from swarmlab.docker_json import (
     service_from_json,
     to_json,
 )
-from swarmlab.manager.moves import PROMISE_EXTENSION, promise_id, to_promise_resource
+from swarmlab.framework.store import Store
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, promise_id, to_promise_resource
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
-from swarmlab.store import Store
 
 #: {kind: path of the list}
 PATHS: Mapping[type[api.StoreObject], str] = {

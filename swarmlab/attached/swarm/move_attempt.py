@@ -22,12 +22,12 @@ from collections.abc import Collection, Iterable
 from typing import ClassVar, Protocol
 
 from swarmlab import api
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.spec_edits import Json, differs, find_label, read_label, to_digest
-from swarmlab.manager.bystanders import find_changed_overlay
-from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
+from swarmlab.attached.swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
+from swarmlab.attached.swarm.spec_edits import Json, differs, find_label, read_label, to_digest
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
+from swarmlab.scheduling.rebalancer.guards.bystanders import find_changed_overlay
 
 #: SwarmKit needs less to begin a move, and to find a node if there is one.
 BEGIN_TIMEOUT = api.Duration(10 * api.SECOND)

@@ -3,10 +3,14 @@
 from collections.abc import Collection, Mapping
 
 from swarmlab import api
-from swarmlab.attached_swarm.promises import find_objection, is_removable
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.service_move import MoveRequest
-from swarmlab.manager.bystanders import (
+from swarmlab.attached.swarm.promises import find_objection, is_removable
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.service_move import MoveRequest
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.moves import TASKS_CHANGED
+from swarmlab.scheduling.rebalancer.guards.bystanders import (
     explain_node_write,
     explain_pause,
     find_bystander,
@@ -15,11 +19,7 @@ from swarmlab.manager.bystanders import (
     find_misplaced_sibling,
     has_siblings,
 )
-from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.moves import TASKS_CHANGED
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.state import load_state
 
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
 NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")

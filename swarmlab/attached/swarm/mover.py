@@ -63,9 +63,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm import move_checks
-from swarmlab.attached_swarm.login_probe import LoginFacts
-from swarmlab.attached_swarm.move_attempt import (
+from swarmlab.attached.swarm import move_checks
+from swarmlab.attached.swarm.login_probe import LoginFacts
+from swarmlab.attached.swarm.move_attempt import (
     BEGIN_TIMEOUT,
     NOTHING_REPLACED,
     MarkTarget,
@@ -76,7 +76,7 @@ from swarmlab.attached_swarm.move_attempt import (
     TaskRemoval,
     Wait,
 )
-from swarmlab.attached_swarm.mover_messages import (
+from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
     ReadService,
@@ -86,11 +86,11 @@ from swarmlab.attached_swarm.mover_messages import (
     ServiceWritten,
     WriteService,
 )
-from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.repair import UPDATE_TIMEOUT, is_deployed_during_move
-from swarmlab.attached_swarm.replica_returns import ReplicaReturns
-from swarmlab.attached_swarm.service_move import (
+from swarmlab.attached.swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.repair import UPDATE_TIMEOUT, is_deployed_during_move
+from swarmlab.attached.swarm.replica_returns import ReplicaReturns
+from swarmlab.attached.swarm.service_move import (
     MoveRequest,
     MoveState,
     ServiceMove,
@@ -99,11 +99,13 @@ from swarmlab.attached_swarm.service_move import (
     report_end,
     report_refusal,
 )
-from swarmlab.attached_swarm.temporary_specs import find_open_nodes, to_evict_spec
-from swarmlab.attached_swarm.tripwire import Tripwire, find_move_nodes, report_unwatched_stops
-from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
-from swarmlab.manager.bystanders import find_bystander, needs_mark
-from swarmlab.manager.moves import (
+from swarmlab.attached.swarm.temporary_specs import find_open_nodes, to_evict_spec
+from swarmlab.attached.swarm.tripwire import Tripwire, find_move_nodes, report_unwatched_stops
+from swarmlab.framework.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import (
     REBALANCER,
     TASK_GONE,
     TASKS_CHANGED,
@@ -116,10 +118,8 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
     takes_service_down,
 )
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.manager.task_states import is_live
-from swarmlab.plugin import Move
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.rebalancer.guards.bystanders import find_bystander, needs_mark
+from swarmlab.scheduling.rebalancer.state import load_state
 
 #: Time between two readings of a service while its source is marked; and later, when it grows to `RETRY_INTERVAL`.
 MARKED_INTERVAL, POLL_INTERVAL = api.Duration(api.SECOND // 10), api.Duration(api.SECOND // 2)
@@ -143,7 +143,7 @@ _MARKS_KEY = ""
 
 
 class SwarmMover:
-    """The mover of a Docker Swarm; see `swarmlab.manager.moves`. It also removes what killed instances have left.
+    """The mover of a Docker Swarm; see `swarmlab.scheduling.moves`. It also removes what killed instances have left.
 
     Args:
         can_remove: SwarmKit's control socket is there.

@@ -6,8 +6,8 @@
 from collections.abc import Mapping
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import Json
-from swarmlab.component import Effect, Event
+from swarmlab.attached.swarm.spec_edits import Json
+from swarmlab.framework.component import Effect, Event
 
 
 class ReadService(Effect, frozen=True):

@@ -7,12 +7,12 @@ from datetime import datetime
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.spec_edits import Json, to_owner_spec
-from swarmlab.docker_json import service_from_json
-from swarmlab.manager.mounts import find_own_name, find_shared_writes
-from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
+from swarmlab.formats.docker_json import service_from_json
 from swarmlab.plugin import MoveRules
+from swarmlab.scheduling.facts.mounts import find_own_name, find_shared_writes
+from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 
 #: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
 #: some seconds after that creation.

@@ -8,7 +8,7 @@ from functools import cached_property
 from msgspec import Struct
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import (
+from swarmlab.attached.swarm.spec_edits import (
     EARLIER,
     EXCLUDED,
     Json,
@@ -18,7 +18,7 @@ from swarmlab.attached_swarm.spec_edits import (
     has_remains,
     read_label,
 )
-from swarmlab.docker_json import parse_enum
+from swarmlab.formats.docker_json import parse_enum
 
 #: States of a task that has ended by itself.
 FAILURES = ("complete", "failed", "rejected")

@@ -13,14 +13,14 @@ waited too long.
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm import copied_updates
-from swarmlab.attached_swarm.copied_updates import RevertedUpdate, UpdateRepetition
-from swarmlab.attached_swarm.move_attempt import MoveAttempt, SpecWrite, Step, Wait
-from swarmlab.attached_swarm.reading import ServiceReading, is_running
-from swarmlab.attached_swarm.spec_edits import Json, find_label, to_digest, to_owner_spec
-from swarmlab.attached_swarm.temporary_specs import find_release, find_repair, find_undo, is_restored, to_parked_spec
-from swarmlab.manager.moves import MOVE_TIMEOUT, STOP_FIRST
-from swarmlab.store import Snapshot
+from swarmlab.attached.swarm import copied_updates
+from swarmlab.attached.swarm.copied_updates import RevertedUpdate, UpdateRepetition
+from swarmlab.attached.swarm.move_attempt import MoveAttempt, SpecWrite, Step, Wait
+from swarmlab.attached.swarm.reading import ServiceReading, is_running
+from swarmlab.attached.swarm.spec_edits import Json, find_label, to_digest, to_owner_spec
+from swarmlab.attached.swarm.temporary_specs import find_release, find_repair, find_undo, is_restored, to_parked_spec
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, STOP_FIRST
 
 #: If the owner updates a service during a move, one new task has this time to run before the update goes on.
 UPDATE_TIMEOUT = api.Duration(api.MINUTE)

@@ -17,8 +17,8 @@ from collections.abc import Collection, Sequence
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.login_probe import LoginFacts
-from swarmlab.attached_swarm.move_attempt import (
+from swarmlab.attached.swarm.login_probe import LoginFacts
+from swarmlab.attached.swarm.move_attempt import (
     BEGIN_TIMEOUT,
     MarkTarget,
     MoveAttempt,
@@ -27,23 +27,23 @@ from swarmlab.attached_swarm.move_attempt import (
     Step,
     Wait,
 )
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.spec_edits import Json, differs, find_label, read_label, to_owner_service, to_owner_spec
-from swarmlab.attached_swarm.temporary_specs import find_open_nodes, find_repair, to_closing_spec, to_return_spec
-from swarmlab.manager.bystanders import (
+from swarmlab.attached.swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
+from swarmlab.attached.swarm.spec_edits import Json, differs, find_label, read_label, to_owner_service, to_owner_spec
+from swarmlab.attached.swarm.temporary_specs import find_open_nodes, find_repair, to_closing_spec, to_return_spec
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.constraint import unmet_constraints
+from swarmlab.scheduling.moves import START_FIRST, STOP_FIRST
+from swarmlab.scheduling.rebalancer.guards.bystanders import (
     constraints_of,
     find_bystander,
     find_changed_overlay,
     find_displaced,
     find_misplaced_sibling,
 )
-from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import START_FIRST, STOP_FIRST
-from swarmlab.manager.rebalancer.late_failures import find_finished_jobs
-from swarmlab.manager.rebalancer.rules import is_closed
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.guards.rules import is_closed
+from swarmlab.scheduling.rebalancer.late_failures import find_finished_jobs
+from swarmlab.scheduling.rebalancer.state import load_state
 
 
 class ReplicaReturn(MoveAttempt):

@@ -10,15 +10,17 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.login_probe import LoginFacts, LoginProbe
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, SpecWrite, TaskEviction
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, find_live, is_running
-from swarmlab.attached_swarm.repair import SpecRepair
-from swarmlab.attached_swarm.replica_returns import ReplicaReturn, ReplicaReturns
-from swarmlab.attached_swarm.spec_edits import PROBE, RETURN, Json
-from swarmlab.attached_swarm.tripwire import Tripwire, find_move_nodes
-from swarmlab.component import Effect, PostEvent
-from swarmlab.manager.moves import (
+from swarmlab.attached.swarm.login_probe import LoginFacts, LoginProbe
+from swarmlab.attached.swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, SpecWrite, TaskEviction
+from swarmlab.attached.swarm.reading import FAILURES, ServiceReading, find_live, is_running
+from swarmlab.attached.swarm.repair import SpecRepair
+from swarmlab.attached.swarm.replica_returns import ReplicaReturn, ReplicaReturns
+from swarmlab.attached.swarm.spec_edits import PROBE, RETURN, Json
+from swarmlab.attached.swarm.tripwire import Tripwire, find_move_nodes
+from swarmlab.framework.component import Effect, PostEvent
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.scheduling.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
     MOVED,
@@ -30,9 +32,7 @@ from swarmlab.manager.moves import (
     UnplannedMove,
     move_record,
 )
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.state import load_state
 
 _DETOUR = "the target of its move could not take it"
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.manager.moves import START_FIRST
+from swarmlab.scheduling.moves import START_FIRST
 
 Json = dict[str, Any]
 

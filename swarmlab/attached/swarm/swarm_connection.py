@@ -7,9 +7,9 @@ from urllib.parse import quote
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.mirror import PATHS
-from swarmlab.attached_swarm.mover_messages import ServiceRead, ServiceWritten
-from swarmlab.attached_swarm.node_marks import (
+from swarmlab.attached.swarm.mirror import PATHS
+from swarmlab.attached.swarm.mover_messages import ServiceRead, ServiceWritten
+from swarmlab.attached.swarm.node_marks import (
     MarkNode,
     NodeMarked,
     NodeUnmarked,
@@ -18,10 +18,10 @@ from swarmlab.attached_swarm.node_marks import (
     to_marked_node,
     to_owner_node,
 )
-from swarmlab.attached_swarm.spec_edits import Json
-from swarmlab.docker_json.tasks import image_facts_from_json
-from swarmlab.docker_json.versions import format_version, parse_version
+from swarmlab.attached.swarm.spec_edits import Json
 from swarmlab.edges.docker import Engine, EngineAbsentError, EngineApiError, check_engine
+from swarmlab.formats.docker_json.tasks import image_facts_from_json
+from swarmlab.formats.docker_json.versions import format_version, parse_version
 
 #: Beginning of the error of a write after another one.
 _OVERTAKEN = "update out of sequence"

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from swarmlab.attached_swarm.mover import SwarmMover
-from swarmlab.component import Effect, EffectHandler, Event
-from swarmlab.node import Ports
+from swarmlab.attached.swarm.mover import SwarmMover
+from swarmlab.control_plane.node import Ports
+from swarmlab.framework.component import Effect, EffectHandler, Event
 from swarmlab.plugin import Host
 from swarmlab.serving.attached_core import AttachedCore
 

@@ -5,10 +5,10 @@ from collections import Counter
 from collections.abc import AsyncGenerator
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions
+from swarmlab.control_plane.agent.exec import LogOptions
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 #: Lines that wait for a slow reader.
 _QUEUED_LINES = 1000

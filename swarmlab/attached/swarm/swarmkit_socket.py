@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover_messages import RemoveTask, ServiceWritten
+from swarmlab.attached.swarm.mover_messages import RemoveTask, ServiceWritten
 from swarmlab.edges.docker import EngineAddress
 from swarmlab.edges.docker.address import DEFAULT_URL
 from swarmlab.edges.grpc.client import Client

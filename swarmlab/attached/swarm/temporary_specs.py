@@ -16,9 +16,9 @@ from collections.abc import Iterable
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.node_marks import SOURCE
-from swarmlab.attached_swarm.reading import ServiceReading, is_running
-from swarmlab.attached_swarm.spec_edits import (
+from swarmlab.attached.swarm.node_marks import SOURCE
+from swarmlab.attached.swarm.reading import ServiceReading, is_running
+from swarmlab.attached.swarm.spec_edits import (
     EVICT,
     EXCLUDED,
     PROBE,
@@ -32,8 +32,8 @@ from swarmlab.attached_swarm.spec_edits import (
     with_parts,
     with_repeat_label,
 )
-from swarmlab.manager.moves import START_FIRST, STOP_FIRST
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.moves import START_FIRST, STOP_FIRST
 
 
 def to_evict_spec(reading: ServiceReading, nodes: Iterable[str], way: tuple[str, str], order: str, mark: str) -> Json:

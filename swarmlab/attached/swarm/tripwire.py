@@ -17,20 +17,20 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
-from swarmlab.attached_swarm.node_marks import SOURCE, NodeMarks
-from swarmlab.attached_swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
-from swarmlab.attached_swarm.replica_returns import ReplicaReturns
-from swarmlab.attached_swarm.spec_edits import EVICT, EXCLUDED, Json, differs, read_label
-from swarmlab.component import Effect, PostEvent, Record
-from swarmlab.docker_json import TaskReader
-from swarmlab.manager.bystanders import constraints_of
-from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import MOVE_TIMEOUT, REBALANCER, START_FIRST, TaskDisturbed, UnplannedMove
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.manager.task_states import created_at, is_live, newest_task
+from swarmlab.attached.swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
+from swarmlab.attached.swarm.node_marks import SOURCE, NodeMarks
+from swarmlab.attached.swarm.reading import FAILURES, ServiceReading, creation_time, find_live, has_stopped, is_running
+from swarmlab.attached.swarm.replica_returns import ReplicaReturns
+from swarmlab.attached.swarm.spec_edits import EVICT, EXCLUDED, Json, differs, read_label
+from swarmlab.formats.docker_json import TaskReader
+from swarmlab.framework.component import Effect, PostEvent, Record
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.constraint import unmet_constraints
+from swarmlab.scheduling.facts.task_states import created_at, is_live, newest_task
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, REBALANCER, START_FIRST, TaskDisturbed, UnplannedMove
+from swarmlab.scheduling.rebalancer.guards.bystanders import constraints_of
+from swarmlab.scheduling.rebalancer.state import load_state
 
 NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"
 TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"

@@ -7,8 +7,8 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.rebalance.arguments import add_allowances
 from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import span
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import span
 
 _COMMAND = "swarmlab attach"
 _DOCKER_FLAGS = ("--docker", "--rollback-time")

@@ -15,8 +15,8 @@ from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
-from swarmlab.notation.key_values import labels
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.formats.notation.terminal import printable
 
 if TYPE_CHECKING:
     from swarmlab.serving.attached_cluster import AttachedCluster
@@ -51,7 +51,7 @@ def _say(text: str) -> None:
 @asynccontextmanager
 async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
     """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration."""
-    from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
+    from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 
     state_dir = state_directory(options.state_dir or str(state_directory() / "attached"))
     config = call_with_flags(SwarmConfig, options, state_dir=state_dir, failures_dir=runtime_directory(), **shared)
@@ -70,7 +70,7 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
 @asynccontextmanager
 async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
     """Attach to a Kubernetes cluster, and print what happens there. `shared`: fields of every configuration."""
-    from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+    from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
     from swarmlab.cli.connection.kubernetes_attachment import as_unreachable
     from swarmlab.edges.kubernetes import connect_kubernetes
 
@@ -130,7 +130,7 @@ def _describe_moves(noun: str, status: api.RebalanceStatus, options: argparse.Na
 
 def _settings(options: argparse.Namespace) -> dict[str, str]:
     """Return the settings of the rebalancer that flags give. Raises `InvalidSpec` for a wrong value."""
-    from swarmlab.manager.rebalancer.settings import RebalancerSettings, with_settings
+    from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, with_settings
 
     given = {
         "allow": ",".join(options.allow),

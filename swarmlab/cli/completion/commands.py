@@ -13,7 +13,7 @@ from swarmlab.cli.commands import BY_WORDS, FIRST_WORDS, Command, find, split_so
 from swarmlab.cli.connection.kube_flag import KUBE
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 SCRIPTS = {
     "bash": """\

@@ -12,8 +12,8 @@ from typing import Any
 from swarmlab import api
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import Unreachable
-from swarmlab.notation.errors import CommandError, UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.key_values import labels
 
 
 @asynccontextmanager
@@ -32,8 +32,8 @@ async def attached_socket(options: argparse.Namespace, nothing: str) -> AsyncIte
         raise Unreachable(nothing)
     if os.environ.get("SWARMLAB_SOCKET"):
         raise Unreachable(f"{nothing}. SWARMLAB_SOCKET is set; without it, the command also looks for a Docker Swarm")
-    from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, connect_swarm
-    from swarmlab.manager.rebalancer.state import load_state
+    from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, connect_swarm
+    from swarmlab.scheduling.rebalancer.state import load_state
 
     try:
         connection = await connect_swarm()

@@ -11,13 +11,13 @@ from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
-from swarmlab.manager.job_labels import has_slot_number
-from swarmlab.manager.service_health import newest_first, place_of, slot_name
-from swarmlab.notation.errors import CommandError, quote, suggest_names
+from swarmlab.formats.notation.errors import CommandError, quote, suggest_names
+from swarmlab.scheduling.facts.job_labels import has_slot_number
+from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.client import Client as Client
-    from swarmlab.store import Snapshot
+    from swarmlab.framework.store import Snapshot
 else:
     Client = object  # Only `connect` imports the module of the client, which is slow.
 

@@ -12,9 +12,9 @@ from swarmlab.cli.connection.client import Client
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
-from swarmlab.manager.service_health import newest_first, place_of, slot_name
-from swarmlab.notation.errors import CommandError
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
 
 #: Seconds between two polls.
 _PERIOD = 0.1

@@ -5,7 +5,7 @@ import shlex
 from functools import partial
 
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import quote
+from swarmlab.formats.notation.errors import quote
 
 KUBE = "--kube"
 #: Why the other commands do not have the flag.

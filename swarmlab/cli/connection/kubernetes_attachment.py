@@ -16,7 +16,7 @@ from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.sockets import is_alive
 from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
 
 _POLL_SECONDS = 0.2
 
@@ -44,8 +44,8 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 if running.kubernetes.watch_error:
                     print_line(f"Warning: the state is out of date: {running.kubernetes.watch_error}", error=True)
             else:
-                from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
-                from swarmlab.attached_kubernetes.attached_kubernetes import read_lease_note
+                from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
+                from swarmlab.attached.kubernetes.attached_kubernetes import read_lease_note
 
                 acts = options.words == "rebalance apply"
                 if acts:

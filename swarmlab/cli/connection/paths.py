@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
 
 #: Longest path of a unix socket in bytes, without the closing zero (`sockaddr_un.sun_path` of Linux).
 SOCKET_PATH_BYTES = 107

@@ -3,7 +3,7 @@
 from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_query
-from swarmlab.notation.numbers import count, positive
+from swarmlab.formats.notation.numbers import count, positive
 
 #: Default of `explain --nodes`.
 NODES = 10

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.manager.mount_order import write_mount_order_note
+from swarmlab.scheduling.rebalancer.guards.mount_order import write_mount_order_note
 
 #: The commands in a remedy that change the swarm. `docker` has them with the same words.
 _CHANGE = re.compile(r"'swarmlab (?=node (rm|promote|demote)|service (update|rollback)|network create|swarm ca)")

@@ -23,7 +23,7 @@ from swarmlab.cli.diagnosis.usage_check import check_usage
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column
-from swarmlab.manager.task_states import UNCHECKED
+from swarmlab.scheduling.facts.task_states import UNCHECKED
 
 #: Timeout for a connection to a metrics endpoint.
 _ANSWER_SECONDS = 3.0
@@ -156,7 +156,7 @@ async def _usage(client: Client) -> tuple[api.TaskSample, ...] | None:
 
 async def _metrics(status: api.LabStatus, nodes: Sequence[api.Node]) -> Mapping[str, bool]:
     """Return for each metrics endpoint, as host:port, whether it answers."""
-    from swarmlab.edges.http.targets import cluster_targets
+    from swarmlab.serving.http.targets import cluster_targets
 
     own = [urlsplit(status.metrics).netloc] if status.metrics else []
     addresses = own + [target.address for target in cluster_targets(nodes)]
@@ -167,7 +167,7 @@ async def _engine_ports(
     services: Sequence[api.Service], tasks: Sequence[api.Task], nodes: Sequence[api.Node]
 ) -> Mapping[str, bool]:
     """Return {"SERVICE at HOST:PORT": whether it answers} of the stock Engines that run tasks with published ports."""
-    from swarmlab.manager.allocator.carriers import is_stock_engine
+    from swarmlab.scheduling.allocator.carriers import is_stock_engine
 
     engines = {
         node.id: f"[{node.status.addr}]" if ":" in node.status.addr else node.status.addr

@@ -13,7 +13,9 @@ from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certifica
 from swarmlab.cli.node.policy_warnings import REMEDY, describe_difference
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
-from swarmlab.manager.allocator.carriers import (
+from swarmlab.control_plane.manager.controlapi.warnings import find_wrong_socket
+from swarmlab.control_plane.manager.policy import find_differences
+from swarmlab.scheduling.allocator.carriers import (
     NODES_OPTION,
     NetworkCarriers,
     carrier_of,
@@ -21,14 +23,12 @@ from swarmlab.manager.allocator.carriers import (
     runs_containers,
     why_no_overlay,
 )
-from swarmlab.manager.allocator.networks import driver_state_name
-from swarmlab.manager.controlapi.warnings import find_wrong_socket
-from swarmlab.manager.data_nodes import RETURN_TO_DATA, find_binding_data, find_lasting_data, list_data_nodes
-from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
-from swarmlab.manager.network_troubles import find_full_subnets, find_node_troubles, held_addresses
-from swarmlab.manager.policy import find_differences
-from swarmlab.manager.service_health import find_problems, slot_name
-from swarmlab.manager.task_states import is_live
+from swarmlab.scheduling.allocator.networks import driver_state_name
+from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, find_binding_data, find_lasting_data, list_data_nodes
+from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, QUEUED
+from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
+from swarmlab.scheduling.facts.service_health import find_problems, slot_name
+from swarmlab.scheduling.facts.task_states import is_live
 
 #: Origin of the strategies that nobody but their developers can correct.
 SHIPPED_STRATEGIES = "swarmlab_strategies"

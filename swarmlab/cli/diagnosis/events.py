@@ -13,7 +13,7 @@ from swarmlab.cli.output.filters import parse_filters
 from swarmlab.cli.output.formats import format_instant, print_line
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.service.logs import parse_since
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.terminal import printable
 
 #: Number of earlier events that --follow shows first, unless --tail or --since chooses them.
 FOLLOW_TAIL = 10

@@ -18,9 +18,9 @@ from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.service.port_troubles import port_hints
-from swarmlab.manager.service_health import find_problems, slot_name
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.terminal import printable_texts
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.terminal import printable_texts
+from swarmlab.scheduling.facts.service_health import find_problems, slot_name
 
 #: Argument for the last rebalance plans.
 PLAN = "plan"

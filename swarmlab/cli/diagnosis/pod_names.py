@@ -10,8 +10,8 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import some_names
-from swarmlab.kubernetes.store_labels import WORKLOAD
-from swarmlab.notation.errors import CommandError, quote, suggest_names
+from swarmlab.formats.kubernetes.store_labels import WORKLOAD
+from swarmlab.formats.notation.errors import CommandError, quote, suggest_names
 
 _POD = "pod"
 _SHORT_KINDS = {
@@ -95,7 +95,7 @@ class PodNames:
 
     def not_found(self, word: str) -> api.NotFound:
         """Return the error for a word that names nothing, with similar names."""
-        from swarmlab.kubernetes.workloads import to_service_name  # The import is slow.
+        from swarmlab.formats.kubernetes.workloads import to_service_name  # The import is slow.
 
         for workload, why in sorted(self._lacking.items()):
             if workload.matches(word) or word == to_service_name(workload.namespace, workload.name):

@@ -6,8 +6,8 @@ from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.cli.diagnosis.doctor_checks import CheckResult, ClusterFacts, problem
 from swarmlab.cli.output.formats import count_text, some_names
-from swarmlab.manager.allocator.carriers import is_stock_engine
-from swarmlab.manager.task_states import is_live
+from swarmlab.scheduling.allocator.carriers import is_stock_engine
+from swarmlab.scheduling.facts.task_states import is_live
 
 #: Time for two measurements, a heartbeat, and the leader's next interval.
 _FIRST_SAMPLE = 45 * api.SECOND

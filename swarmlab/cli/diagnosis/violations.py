@@ -8,7 +8,7 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.rebalance.commands import show_plan, started_text
-from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.errors import CommandError, UsageError
 
 COLUMNS: tuple[Column[api.Violation], ...] = (
     Column("SERVICE", lambda one: one.service_name),

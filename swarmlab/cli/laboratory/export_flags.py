@@ -4,8 +4,8 @@ import argparse
 import re
 
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import labels
 
 
 def add_grafana(parser: Parser) -> None:

@@ -12,7 +12,7 @@ from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.reports.run_series import RunSeries
+    from swarmlab.laboratory.reports.run_series import RunSeries
 
 COMPOSE_FILE = Path("docker-compose.monitoring.yml")
 _FOLDER = Path("grafana")

@@ -6,9 +6,9 @@ from contextlib import nullcontext
 from typing import TypeVar
 
 from swarmlab.cli.output.formats import progress_bar
-from swarmlab.experiment.backends import ProcessPool
-from swarmlab.notation.errors import UsageError, suggest_names
-from swarmlab.process.resources import count_processors
+from swarmlab.formats.notation.errors import UsageError, suggest_names
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.backends import ProcessPool
 
 A = TypeVar("A")
 R = TypeVar("R")

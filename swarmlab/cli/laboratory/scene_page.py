@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, write_file
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 if TYPE_CHECKING:
-    from swarmlab.page import Scene
+    from swarmlab.serving.page import Scene
 
 
 def wants_page(options: argparse.Namespace) -> bool:
@@ -26,7 +26,7 @@ def show_page(scene: "Scene", options: argparse.Namespace) -> int:
     """Write the page to a file, or serve it until Ctrl-C."""
     import asyncio  # Runs without a page can save these imports.
 
-    from swarmlab.page import page_html
+    from swarmlab.serving.page import page_html
 
     text = page_html(scene)
     if not options.html:
@@ -41,7 +41,7 @@ async def _serve(text: str) -> int:
     import webbrowser
 
     from swarmlab.cli.run.process_options import stop_event
-    from swarmlab.edges.http.page_routes import serve_document
+    from swarmlab.serving.http.page_routes import serve_document
 
     stop = stop_event()
     async with serve_document(text) as url:

@@ -11,8 +11,8 @@ from swarmlab.cli.objects import LABELS, inspect, rm, show_objects  # noqa: F401
 from swarmlab.cli.output.formats import format_instant
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import labels
 
 
 def _driver(one: api.Network) -> str:

@@ -36,8 +36,8 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import should_wait
 from swarmlab.cli.service.item_types import ITEM_TYPES, ListFlags
 from swarmlab.cli.service.ps import ps  # noqa: F401
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.scheduling.facts.node_availability import shown_availability
 from swarmlab.settings import SettingType
 
 

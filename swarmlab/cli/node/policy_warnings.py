@@ -24,7 +24,7 @@ def describe_difference(node: api.Node, how: str) -> str:
 
 async def warn_of_policy(client: "Client", *, joined: str = "") -> None:
     """Print a warning for each manager that differs. Wait for the report of `joined`."""
-    from swarmlab.manager.policy import find_differences, read_report
+    from swarmlab.control_plane.manager.policy import find_differences, read_report
 
     try:
         async with asyncio.timeout(_REPORT_SECONDS):

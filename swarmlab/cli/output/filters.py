@@ -5,8 +5,8 @@ from enum import Enum
 from typing import Any, TypeVar
 
 from swarmlab import api
-from swarmlab.notation.errors import UsageError, suggest_names
-from swarmlab.notation.key_values import pick_word, words_of
+from swarmlab.formats.notation.errors import UsageError, suggest_names
+from swarmlab.formats.notation.key_values import pick_word, words_of
 
 T = TypeVar("T")
 

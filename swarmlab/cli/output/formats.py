@@ -23,7 +23,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.terminal import printable
 
 if TYPE_CHECKING:
     from argparse import Namespace

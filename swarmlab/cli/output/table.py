@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import zip_longest
 from typing import Generic, NamedTuple, TypeVar
 
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.terminal import printable
 
 T = TypeVar("T")
 

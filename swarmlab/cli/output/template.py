@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 from swarmlab.api.go_template import FUNCTIONS, GoTemplate, TemplateError, TemplateLabels
 from swarmlab.cli.output.table import Column, align, on_terminal
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.terminal import printable, printable_texts
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.terminal import printable, printable_texts
 
 T = TypeVar("T")
 

@@ -3,7 +3,7 @@
 from swarmlab.cli.exit_codes import MEANING, PLAN_MEANING
 from swarmlab.cli.parser import Parser, add_query
 from swarmlab.cli.stack.arguments import add_image_flags
-from swarmlab.notation.numbers import count, cpus, memory, positive
+from swarmlab.formats.notation.numbers import count, cpus, memory, positive
 
 _ABOUT = """
 The manager simulates the change on a copy of the cluster's state, with the components that would carry it out.

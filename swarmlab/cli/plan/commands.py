@@ -15,12 +15,12 @@ from swarmlab.cli.parser import scales
 from swarmlab.cli.service.image_digests import to_deployed_specs
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
-from swarmlab.compose.stack_file import Stack, read_stack, stack_name
-from swarmlab.notation.errors import CommandError, UsageError
-from swarmlab.notation.key_values import labels
-from swarmlab.notation.references import with_references
-from swarmlab.notation.service_values import generics
-from swarmlab.notation.terminal import printable_texts
+from swarmlab.formats.compose.stack_file import Stack, read_stack, stack_name
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.formats.notation.references import with_references
+from swarmlab.formats.notation.service_values import generics
+from swarmlab.formats.notation.terminal import printable_texts
 
 #: Exit codes that are answers; `PLAN_MEANING` describes them.
 NOTHING, CHANGES, UNPLACED = 0, 1, 2

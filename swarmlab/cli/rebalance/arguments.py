@@ -3,7 +3,7 @@
 from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_output, add_query, add_waiting
-from swarmlab.notation.numbers import positive, span
+from swarmlab.formats.notation.numbers import positive, span
 
 
 def add_allowances(parser: Parser) -> None:

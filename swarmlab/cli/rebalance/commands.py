@@ -30,8 +30,8 @@ from swarmlab.cli.rebalance.node_reports import (
     show_next_step,
     to_nodes_document,
 )
-from swarmlab.notation.errors import CommandError, InvalidInput, UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import CommandError, InvalidInput, UsageError
+from swarmlab.formats.notation.key_values import labels
 
 #: Seconds between two requests for a plan that a strategy still searches.
 _SEARCH_PERIOD = 0.3

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count, ratio, whole_number
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count, ratio, whole_number
 
 #: Default port of Docker's API over TLS.
 DOCKER_API_PORT = 2376

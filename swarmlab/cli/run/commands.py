@@ -21,12 +21,12 @@ from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
-    from swarmlab.compose.stack_file import Stack
-    from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+    from swarmlab.formats.compose.stack_file import Stack
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 
 #: Seconds between two frames of the live view, and between two updates of the file with names.
 _FRAME, _NAMES = 0.125, 0.25
@@ -40,7 +40,7 @@ async def run(options: argparse.Namespace) -> int:
     config = _config(options)
     from swarmlab.edges.process_table import kill_all_of
     from swarmlab.edges.time_slice import shorten_time_slice
-    from swarmlab.local_cluster import EmbeddedCluster
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster
 
     shorten_time_slice()
     cluster = EmbeddedCluster(config)
@@ -69,7 +69,7 @@ def _config(options: argparse.Namespace) -> "EmbeddedConfig":
     if options.sim_gpus and options.executor != "sim":
         raise UsageError(f"--sim-gpus with --executor {options.executor or 'auto'}, wanted: --executor sim")
     socket = socket_path(options.socket)
-    from swarmlab.local_cluster import EmbeddedConfig
+    from swarmlab.own_cluster.local_cluster import EmbeddedConfig
 
     return call_with_flags(
         EmbeddedConfig,
@@ -88,7 +88,7 @@ def _stack(file: str | None) -> "Stack | None":
     """Read the stack to deploy at the start."""
     if not file:
         return None
-    from swarmlab.compose.stack_file import read_stack, stack_name
+    from swarmlab.formats.compose.stack_file import read_stack, stack_name
 
     return read_stack(file, stack_name(file))
 

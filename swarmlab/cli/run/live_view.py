@@ -19,11 +19,11 @@ from swarmlab.cli.connection.client import ObjectNames, is_heard_from, is_servin
 from swarmlab.cli.diagnosis.events import format_fields, replace_ids
 from swarmlab.cli.output.formats import count_text, state_style
 from swarmlab.cli.output.short_names import shorten_names
-from swarmlab.manager.job_labels import place_of_reason
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.manager.service_health import counts_completions
-from swarmlab.notation.terminal import printable
-from swarmlab.store import Snapshot
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.job_labels import place_of_reason
+from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.service_health import counts_completions
 
 #: Colours of services, in the order in which they were created.
 _COLOURS = ("cyan", "magenta", "green", "yellow", "blue", "bright_red", "bright_cyan", "bright_magenta", "bright_green")

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 import swarmlab
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.run.arguments import DOCKER_API_PORT, OFF
-from swarmlab.notation.errors import InvalidInput, quote, suggest_names
+from swarmlab.formats.notation.errors import InvalidInput, quote, suggest_names
 
 if TYPE_CHECKING:
-    from swarmlab.docker_api.process import DockerTcpConfig
+    from swarmlab.own_cluster.docker_api.process import DockerTcpConfig
     from swarmlab.serving.config import MetricsConfig
 
 #: Signals to end the process that arrive within this time count once.
@@ -113,8 +113,8 @@ def docker_api_config(options: argparse.Namespace) -> "DockerTcpConfig | None":
             f"--docker-api {options.docker_api}: {', '.join(missing)} missing; without certificates, everybody who "
             "reaches this address could run any program on every node"
         )
-    from swarmlab.docker_api.process import DockerTcpConfig
     from swarmlab.edges.network_address import parse_address
+    from swarmlab.own_cluster.docker_api.process import DockerTcpConfig
 
     address = parse_address("--docker-api", options.docker_api, DOCKER_API_PORT)
     ca, certificate, key = (str(Path(getattr(options, name)).absolute()) for name in _DOCKER_API_FILES)

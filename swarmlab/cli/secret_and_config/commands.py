@@ -12,8 +12,8 @@ from swarmlab.cli.output.formats import (
     format_age,
 )
 from swarmlab.cli.output.table import Column
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import labels, read_bytes
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import labels, read_bytes
 
 
 def _age(instant: int | None) -> str:

@@ -4,7 +4,7 @@ import re
 
 from swarmlab.cli.object_arguments import add_change, inspect_arguments, ls_arguments, ps_arguments, rm_arguments  # noqa: F401
 from swarmlab.cli.parser import Parser, add_connection, add_waiting
-from swarmlab.notation.setting_parsers import PARSERS
+from swarmlab.formats.notation.setting_parsers import PARSERS
 from swarmlab.settings import SERVICE_SETTINGS, ServiceSetting, SettingType
 
 CONVERGED = "all tasks run"

@@ -13,8 +13,8 @@ from swarmlab.cli.service.image_digests import with_digest, with_pull_policy
 from swarmlab.cli.service.port_troubles import port_hints
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.service.update import service_request, updated_request, with_replicas
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.references import ServiceRequest, with_references
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.references import ServiceRequest, with_references
 
 
 async def create(options: argparse.Namespace) -> None:

@@ -10,7 +10,7 @@ from swarmlab.api import images
 from swarmlab.api.validation import check_image
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
-from swarmlab.compose.docker_form import IMAGE_LABEL, docker_form, keep_equal_parts
+from swarmlab.formats.compose.docker_form import IMAGE_LABEL, docker_form, keep_equal_parts
 
 #: Pull policies that request the newest image of a tag, or the node's own.
 _BY_TAG = ("always", "never")
@@ -78,7 +78,7 @@ async def _resolve_images(client: Client, specs: Sequence[api.ServiceSpec]) -> S
         distinct = [each for each in distinct if images.registry_of(each.image) != images.DOCKER_HUB]
     if not distinct or not (engines := _count_engines(await client.list_nodes())):
         return specs
-    from swarmlab.docker_api.digests import request_digests  # slow to import
+    from swarmlab.own_cluster.docker_api.digests import request_digests  # slow to import
 
     found = await request_digests(distinct, is_only_engine=engines == 1)
     resolved = []
@@ -113,7 +113,7 @@ def _to_request(spec: api.ServiceSpec) -> images.DigestRequest | None:
 
 def _count_engines(nodes: Sequence[api.Node]) -> int:
     """Return the number of Engines, also of those that are drained or down. Several nodes may share one."""
-    from swarmlab.manager.allocator.carriers import runs_containers  # slow to import
+    from swarmlab.scheduling.allocator.carriers import runs_containers  # slow to import
 
     engines = set()
     for node in filter(runs_containers, nodes):

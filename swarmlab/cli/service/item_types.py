@@ -13,11 +13,18 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.cli.output.formats import print_line
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import environment, key_of, labels
-from swarmlab.notation.mounts import parse_mount
-from swarmlab.notation.ports import parse_ports
-from swarmlab.notation.service_values import generics, host_line, parse_network, parse_ulimit, preferences, split_host
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import environment, key_of, labels
+from swarmlab.formats.notation.mounts import parse_mount
+from swarmlab.formats.notation.ports import parse_ports
+from swarmlab.formats.notation.service_values import (
+    generics,
+    host_line,
+    parse_network,
+    parse_ulimit,
+    preferences,
+    split_host,
+)
 from swarmlab.settings import SettingType
 
 #: Returns the items that one value of --NAME-rm selects. Arguments: the flag, the value, all items.

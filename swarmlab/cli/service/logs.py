@@ -11,9 +11,9 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_tasks
 from swarmlab.cli.output.formats import format_instant
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count
+from swarmlab.formats.notation.terminal import printable
 
 #: Colours of tasks on a terminal, as ANSI codes.
 _COLOURS = (36, 33, 32, 35, 34, 31, 96, 93, 92, 95, 94, 91)

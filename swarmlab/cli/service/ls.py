@@ -9,8 +9,8 @@ from swarmlab.cli.connection.client import Client, connect, image_of
 from swarmlab.cli.output.filters import OBJECT_FILTERS, enum_filter, filtered
 from swarmlab.cli.output.formats import format_labels, plain, show_list
 from swarmlab.cli.output.table import Column
-from swarmlab.manager.service_health import FAILED_UPDATES, counts_completions
-from swarmlab.notation.ports import format_ports
+from swarmlab.formats.notation.ports import format_ports
+from swarmlab.scheduling.facts.service_health import FAILED_UPDATES, counts_completions
 
 #: Ends of the column REPLICAS after a failed update.
 _FAILED_UPDATE_ENDS = tuple(f"({text})" for text in FAILED_UPDATES.values())

@@ -68,7 +68,7 @@ def _describe(
     reason = api.find_port_reason(error)
     remedy = _REMEDIES[reason.code]
     if reason.code == "other-relay":
-        from swarmlab.manager.route_distributor import relay_address  # slow to import, and rarely needed
+        from swarmlab.control_plane.manager.route_distributor import relay_address  # slow to import, and rarely needed
 
         addresses = reason.values[0].split(", ")
         others = sorted(_name(node) for node in nodes if relay_address(node) in addresses)
@@ -80,7 +80,7 @@ def _describe(
 
 def port_hints(service: api.Service, tasks: Iterable[api.Task], nodes: Sequence[api.Node]) -> list[str]:
     """Return why published ports of a service may not answer: a node has reported it, or stock Engines need IPVS."""
-    from swarmlab.manager.allocator.carriers import is_stock_engine  # as above
+    from swarmlab.scheduling.allocator.carriers import is_stock_engine  # as above
 
     ports = service.endpoint.ports if service.endpoint is not None else ()
     own = {(port.protocol, port.published_port) for port in ports if port.publish_mode is api.PublishMode.INGRESS}
@@ -106,7 +106,7 @@ def _sharers(nodes: Sequence[api.Node]) -> dict[api.NodeId, list[str]]:
     reporting = [node for node in nodes if api.parse_port_failures(node.status.message)]
     if not reporting:
         return {}
-    from swarmlab.manager.route_distributor import relay_address  # as above
+    from swarmlab.control_plane.manager.route_distributor import relay_address  # as above
 
     names: dict[str, list[str]] = {}
     for node in nodes:

@@ -10,8 +10,8 @@ from swarmlab.cli.connection.client import Client, connect, find_named, image_of
 from swarmlab.cli.output.filters import enum_filter, filtered, has_prefix
 from swarmlab.cli.output.formats import format_age, plain, show_list, state_style
 from swarmlab.cli.output.table import Column
-from swarmlab.manager.service_health import newest_first, place_of, slot_name
-from swarmlab.notation.ports import format_ports
+from swarmlab.formats.notation.ports import format_ports
+from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
 
 
 class TaskRow(NamedTuple):

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.output.formats import print_line
-from swarmlab.notation.errors import InvalidInput
+from swarmlab.formats.notation.errors import InvalidInput
 
 
 def with_registry_credentials(spec: api.ServiceSpec) -> api.ServiceSpec:

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.validation import random_service_name
 from swarmlab.cli.service.item_types import ITEM_TYPES, ItemType, ListFlags, network_type
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import environment_file, labels, unique, without_keys, words_of
-from swarmlab.notation.references import FileRequest, ServiceRequest, parse_file_request
-from swarmlab.notation.service_values import capabilities, credential_spec, mode_field, shell_words
-from swarmlab.notation.spec_fields import change_field
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import environment_file, labels, unique, without_keys, words_of
+from swarmlab.formats.notation.references import FileRequest, ServiceRequest, parse_file_request
+from swarmlab.formats.notation.service_values import capabilities, credential_spec, mode_field, shell_words
+from swarmlab.formats.notation.spec_fields import change_field
 from swarmlab.settings import SERVICE_SETTINGS, ServiceSetting, SettingType
 
 #: {type: function that returns the value for a flag and its text}. Other values are as the parser returned them.

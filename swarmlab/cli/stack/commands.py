@@ -23,9 +23,9 @@ from swarmlab.cli.service.ls import show_services
 from swarmlab.cli.service.ps import show_tasks
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
-from swarmlab.compose.stack_file import FileSource, Stack, read_stack
-from swarmlab.manager.allocator.carriers import carrier_of
-from swarmlab.notation.errors import CommandError, UsageError, quote, suggest_names
+from swarmlab.formats.compose.stack_file import FileSource, Stack, read_stack
+from swarmlab.formats.notation.errors import CommandError, UsageError, quote, suggest_names
+from swarmlab.scheduling.allocator.carriers import carrier_of
 
 #: How a new image with an old name is rolled out.
 _NEW_IMAGE = (

@@ -8,11 +8,11 @@ from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
-from swarmlab.compose.networks import default_network
-from swarmlab.compose.service import ALIASES_LABEL, NETWORKS_LABEL
-from swarmlab.compose.stack_file import Stack
-from swarmlab.manager.allocator.carriers import runs_containers
-from swarmlab.manager.allocator.networks import OVERLAY, PREDEFINED
+from swarmlab.formats.compose.networks import default_network
+from swarmlab.formats.compose.service import ALIASES_LABEL, NETWORKS_LABEL
+from swarmlab.formats.compose.stack_file import Stack
+from swarmlab.scheduling.allocator.carriers import runs_containers
+from swarmlab.scheduling.allocator.networks import OVERLAY, PREDEFINED
 
 
 async def connect_services(client: Client, stack: Stack, create: Callable[[api.NetworkSpec], Awaitable[str]]) -> Stack:

@@ -7,7 +7,7 @@ from swarmlab.cli.parser import (
     add_output,
     add_query,
 )
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 
 def ls_arguments(parser: Parser) -> None:

@@ -13,8 +13,8 @@ from swarmlab.cli.connection.client import connect, find_service
 from swarmlab.cli.output.formats import print_line, show_data, show_names
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
-from swarmlab.notation.errors import quote, suggest_names
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import quote, suggest_names
+from swarmlab.formats.notation.key_values import labels
 
 COLUMNS: tuple[Column[api.StrategyInfo], ...] = (
     Column("NAME", lambda one: one.name),

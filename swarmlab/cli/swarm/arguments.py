@@ -12,7 +12,7 @@ from swarmlab.cli.run.arguments import (
     add_queue,
     add_strategies,
 )
-from swarmlab.notation.numbers import count, positive, span
+from swarmlab.formats.notation.numbers import count, positive, span
 
 _AVAILABILITIES = ("active", "pause", "drain")
 ROLES = ("worker", "manager")

@@ -13,7 +13,7 @@ from swarmlab.cli.connection.paths import DAEMON_SOCKET, state_directory
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.swarm.arguments import daemon_arguments
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
 
 #: Log file of the process, in its state directory.
 LOG = "daemon.log"

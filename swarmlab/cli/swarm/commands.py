@@ -15,7 +15,7 @@ from swarmlab.cli.output.formats import format_instant, print_line, show_data
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.swarm.background import ensure_daemon
 from swarmlab.cli.swarm.settings import settings, show_join_command, show_unlock_key
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 #: Timeout of the client: longer than that of the process, which waits for a certificate and a first session.
 JOIN_SECONDS = 120.0

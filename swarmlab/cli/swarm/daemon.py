@@ -10,10 +10,10 @@ from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
 from swarmlab.cli.swarm.background import LOG
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
-    from swarmlab.daemon import DaemonConfig
+    from swarmlab.own_cluster.daemon import DaemonConfig
 
 #: How long the unix socket of the Docker API waits for the next process: containers may have mounted it.
 LINGER_SECONDS = 60.0
@@ -22,9 +22,9 @@ LINGER_SECONDS = 60.0
 async def daemon(options: argparse.Namespace) -> int:
     """Run the node process until a signal. Containers continue to run after it."""
     config = daemon_config(options)
-    from swarmlab.daemon import Daemon
     from swarmlab.edges.loop_driver import freeze_gc
     from swarmlab.edges.time_slice import shorten_time_slice
+    from swarmlab.own_cluster.daemon import Daemon
 
     # The log goes to standard error: to a terminal, a journal or DIR/daemon.log.
     begin_log(options, config.state_dir / LOG)
@@ -45,7 +45,7 @@ async def daemon(options: argparse.Namespace) -> int:
 
 def daemon_config(options: argparse.Namespace) -> "DaemonConfig":
     """Return the configuration for the flags."""
-    from swarmlab.daemon import DaemonConfig
+    from swarmlab.own_cluster.daemon import DaemonConfig
 
     return call_with_flags(
         DaemonConfig,

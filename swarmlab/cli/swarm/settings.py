@@ -11,8 +11,8 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, update_spec
 from swarmlab.cli.connection.convergence import ProgressLine
 from swarmlab.cli.output.formats import show_data
-from swarmlab.notation.errors import CommandError, UsageError
-from swarmlab.notation.key_values import read_bytes
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.key_values import read_bytes
 
 _REMEMBER = (
     "Please remember to store this key in a password manager, since without it you\nwill not be able to restart the "

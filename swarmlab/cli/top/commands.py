@@ -18,9 +18,9 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, update_spec
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.top.state import ApplyMoves, PauseMoves, PlanMoves, Quit, SetAvailability, TopState, UserAction
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.terminal import printable
-from swarmlab.store import EMPTY, Snapshot, apply_changes
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.store import EMPTY, Snapshot, apply_changes
 
 if TYPE_CHECKING:
     from rich.console import Console

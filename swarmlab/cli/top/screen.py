@@ -28,11 +28,11 @@ from swarmlab.cli.run.live_view import (
 )
 from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
-from swarmlab.manager.job_labels import has_slot_number
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.manager.service_health import is_pod
-from swarmlab.notation.terminal import printable
-from swarmlab.store import Snapshot
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.job_labels import has_slot_number
+from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.service_health import is_pod
 
 #: Eighths of a column, for the map.
 _EIGHTHS = " ▁▂▃▄▅▆▇█"

@@ -8,10 +8,10 @@ from swarmlab import api
 from swarmlab.cli.connection.client import is_heard_from
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.run.live_view import NodeRow, node_row
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.manager.service_health import logs_command, slot_name
-from swarmlab.notation.terminal import printable
-from swarmlab.store import Snapshot
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.service_health import logs_command, slot_name
 
 
 class Sort(Enum):

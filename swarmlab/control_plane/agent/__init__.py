@@ -6,8 +6,15 @@ Gives: calls to a manager, operations for an executor, records to store.
 Never: blocks, runs a task itself, or stops a task because no manager is reachable.
 """
 
-from swarmlab.agent.agent import BACKOFF_FIRST, BACKOFF_LONGEST, CALL_TIMEOUT, DESCRIBE_PERIOD, Agent, AgentSession
-from swarmlab.agent.task_machine import (
+from swarmlab.control_plane.agent.agent import (
+    BACKOFF_FIRST,
+    BACKOFF_LONGEST,
+    CALL_TIMEOUT,
+    DESCRIBE_PERIOD,
+    Agent,
+    AgentSession,
+)
+from swarmlab.control_plane.agent.task_machine import (
     RETRY_FIRST,
     RETRY_LONGEST,
     TRANSITIONS,
@@ -15,7 +22,7 @@ from swarmlab.agent.task_machine import (
     Transition,
     transition_diagram,
 )
-from swarmlab.agent.worker import Reporter, Worker
+from swarmlab.control_plane.agent.worker import Reporter, Worker
 
 __all__ = [
     "BACKOFF_FIRST",

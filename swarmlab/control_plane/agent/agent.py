@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import (
+from swarmlab.control_plane.agent.exec import (
     AddressesFound,
     Configure,
     ControllerOperation,
@@ -21,9 +21,19 @@ from swarmlab.agent.exec import (
     RecordsRestored,
     Retire,
 )
-from swarmlab.agent.worker import Reporter, Worker
-from swarmlab.component import CancelTimer, Disconnected, Effect, Event, Received, Record, Send, SetTimer, TimerFired
-from swarmlab.metrics.registry import Distribution, Labels, MetricRegistry
+from swarmlab.control_plane.agent.worker import Reporter, Worker
+from swarmlab.framework.component import (
+    CancelTimer,
+    Disconnected,
+    Effect,
+    Event,
+    Received,
+    Record,
+    Send,
+    SetTimer,
+    TimerFired,
+)
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricRegistry
 
 #: Period of the node's description. A changed description opens a new session.
 DESCRIBE_PERIOD = api.Duration(20 * api.SECOND)

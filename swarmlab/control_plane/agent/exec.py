@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Protocol
 
 from swarmlab import api
-from swarmlab.component import Effect, Event
+from swarmlab.framework.component import Effect, Event
 
 
 class ControllerOperation(Enum):

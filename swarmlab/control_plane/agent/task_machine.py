@@ -16,8 +16,16 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import ControllerOperation, Dependencies, Execute, Executed, Interrupt, Persist, TaskRecord
-from swarmlab.component import CancelTimer, Effect, Record, SetTimer
+from swarmlab.control_plane.agent.exec import (
+    ControllerOperation,
+    Dependencies,
+    Execute,
+    Executed,
+    Interrupt,
+    Persist,
+    TaskRecord,
+)
+from swarmlab.framework.component import CancelTimer, Effect, Record, SetTimer
 
 #: First delay after a temporary error. It doubles with each further one.
 RETRY_FIRST = api.Duration(100 * api.MILLISECOND)

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import AddressesFound, Dependencies, Executed, Persist, TaskRecord
-from swarmlab.agent.task_machine import TaskMachine
 from swarmlab.api.mount_sources import find_written_sources
-from swarmlab.component import Effect, Record
+from swarmlab.control_plane.agent.exec import AddressesFound, Dependencies, Executed, Persist, TaskRecord
+from swarmlab.control_plane.agent.task_machine import TaskMachine
+from swarmlab.framework.component import Effect, Record
 
 
 class Reporter:

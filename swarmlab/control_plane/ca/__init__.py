@@ -6,10 +6,19 @@ Gives: responses, changes of nodes and of the cluster, requests to sign.
 Never: keeps a private key longer than a request needs it, or uses a socket, a clock or a file.
 """
 
-from swarmlab.ca.authority import CertificateAuthority
-from swarmlab.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token
-from swarmlab.ca.messages import ANONYMOUS, CARequest, ConnectionPeer, Identity, MakeRoot, RootMade, Sign, Signed
-from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
+from swarmlab.control_plane.ca.authority import CertificateAuthority
+from swarmlab.control_plane.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token
+from swarmlab.control_plane.ca.messages import (
+    ANONYMOUS,
+    CARequest,
+    ConnectionPeer,
+    Identity,
+    MakeRoot,
+    RootMade,
+    Sign,
+    Signed,
+)
+from swarmlab.control_plane.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
 
 __all__ = [
     "ANONYMOUS",

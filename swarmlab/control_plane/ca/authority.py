@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.x509_checks import check_request
-from swarmlab.ca.certificate_records import (
+from swarmlab.control_plane.ca.certificate_records import (
     FINAL,
     OPEN,
     awaits_certificate,
@@ -18,10 +18,10 @@ from swarmlab.ca.certificate_records import (
     with_certificate,
     with_renewal_request,
 )
-from swarmlab.ca.messages import CARequest, ConnectionPeer, RootMade, Signed
-from swarmlab.ca.rotation import TIMER as ROTATION_TIMER
-from swarmlab.ca.rotation import RootRotator
-from swarmlab.component import (
+from swarmlab.control_plane.ca.messages import CARequest, ConnectionPeer, RootMade, Signed
+from swarmlab.control_plane.ca.rotation import TIMER as ROTATION_TIMER
+from swarmlab.control_plane.ca.rotation import RootRotator
+from swarmlab.framework.component import (
     RETRY_TIMER,
     CancelTimer,
     Disconnected,
@@ -37,7 +37,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.store import BecameLeader, Committed, Snapshot
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 
 #: Longest wait of a status request for the certificate. Nodes time out after 5 s and repeat the request.
 STATUS_TIMEOUT = api.Duration(10 * api.SECOND)

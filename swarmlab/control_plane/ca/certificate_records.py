@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.defaults import NODE_CERT_EXPIRY
-from swarmlab.ca.messages import Identity, Sign, Signed
+from swarmlab.control_plane.ca.messages import Identity, Sign, Signed
 
 #: Certificates are valid from this long before their creation, since clocks differ. SwarmKit `ca.CertBackdate`.
 BACKDATE = api.Duration(1 * api.HOUR)

@@ -3,7 +3,7 @@
 from typing import Any
 
 from swarmlab import api
-from swarmlab.component import Effect, Event
+from swarmlab.framework.component import Effect, Event
 
 
 class Identity(api.Value, frozen=True):

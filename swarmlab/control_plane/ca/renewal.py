@@ -10,7 +10,7 @@ import random
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.component import CancelTimer, Effect, Event, Record, SetTimer, TimerFired
+from swarmlab.framework.component import CancelTimer, Effect, Event, Record, SetTimer, TimerFired
 
 #: Share of its validity after which a certificate is renewed, in percent.
 EARLIEST, LATEST = 50, 80

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.x509_checks import Subject, same_certificates, subject_of
-from swarmlab.ca.certificate_records import OPEN
-from swarmlab.ca.messages import MakeRoot, RootMade
-from swarmlab.component import CancelTimer, Effect, ProposalItem, ProposalQueue, Proposed, Record, SetTimer
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.ca.certificate_records import OPEN
+from swarmlab.control_plane.ca.messages import MakeRoot, RootMade
+from swarmlab.framework.component import CancelTimer, Effect, ProposalItem, ProposalQueue, Proposed, Record, SetTimer
+from swarmlab.framework.store import Snapshot
 
 #: Nodes that are requested to renew in one round, and the time between two rounds.
 BATCH = 30

@@ -7,7 +7,7 @@ used.
 Never: changes the store, contacts a node, calls an observer, or decides in another way than the manager does.
 """
 
-from swarmlab.manager.forecast.forecast import compute_forecasts
-from swarmlab.manager.virtual_cluster import DecisionState
+from swarmlab.control_plane.forecast.forecast import compute_forecasts
+from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
 
 __all__ = ["DecisionState", "compute_forecasts"]

@@ -7,14 +7,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.forecast.what_if import apply_what_if, describe_what_if
-from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.orchestrator.update import IN_PROGRESS
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
+from swarmlab.control_plane.forecast.what_if import apply_what_if, describe_what_if
+from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, VirtualCluster
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
-from swarmlab.store import Committed, Snapshot
+from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.orchestrator.update import IN_PROGRESS
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 
 #: Shorter waits and outages are part of a normal change: a task starts when another one has stopped.
 LONG_WAIT = api.Duration(10 * api.SECOND)

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.enums import Rollback
 from swarmlab.api.specs import Mode
-from swarmlab.manager.controlapi import create_network, create_service, update_node, update_service
-from swarmlab.manager.virtual_cluster import VirtualCluster
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.manager.controlapi import create_network, create_service, update_node, update_service
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.framework.store import Snapshot
 
 #: Most nodes that may be added.
 MOST_NODES = 10_000

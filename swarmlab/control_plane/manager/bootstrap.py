@@ -7,19 +7,19 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.defaults import CLUSTER, CLUSTER_NAME, NODE_CERT_EXPIRY
-from swarmlab.component import Component
-from swarmlab.manager.allocator import Allocator
-from swarmlab.manager.orchestrator import (
+from swarmlab.framework.component import Component
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Host
+from swarmlab.scheduling.allocator import Allocator
+from swarmlab.scheduling.orchestrator import (
     ConstraintEnforcer,
     GlobalOrchestrator,
     JobsOrchestrator,
     ReplicatedOrchestrator,
     TaskReaper,
 )
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.run_times import RunTimeCounter
-from swarmlab.plugin import Host
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.run_times import RunTimeCounter
 
 
 def control_plane_components(

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     RETRY_TIMER,
     Effect,
     Event,
@@ -23,7 +23,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 
 #: Each of these has its own keys. Source: SwarmKit `manager/keymanager`.
 SUBSYSTEMS = ("networking:gossip", "networking:ipsec")

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Disconnected, Effect, Event, Received, Send
-from swarmlab.store import BecameLeader, Committed, Snapshot
+from swarmlab.framework.component import Disconnected, Effect, Event, Received, Send
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 
 
 class LogSubscription:

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE
-from swarmlab.manager.allocator.networks import find_network, requested_networks, with_former_name
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.allocator.networks import find_network, requested_networks, with_former_name
 
 OverlayRecord = api.OverlayNode | api.Network | api.OverlayService | api.OverlayTask
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     RETRY_TIMER,
     Effect,
     Event,
@@ -25,7 +25,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 
 #: Time until a failed removal from the Raft group is tried again. Source: SwarmKit `roleReconcileInterval`.
 RETRY_INTERVAL = api.Duration(5 * api.SECOND)

@@ -11,7 +11,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.control_plane.manager.overlay_table import OverlayTable, should_serve
+from swarmlab.framework.component import (
     DELAY_TIMER,
     DelayQueue,
     Disconnected,
@@ -23,9 +24,8 @@ from swarmlab.component import (
     Send,
     TimerFired,
 )
-from swarmlab.manager.overlay_table import OverlayTable, should_serve
-from swarmlab.metrics.registry import MetricRegistry
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.framework.metrics.registry import MetricRegistry
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
 
 #: Longest time for which the stop of a task waits until the relays have dropped it.
 CONFIRM_TIMEOUT = api.Duration(2 * api.SECOND)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     CancelTimer,
     Component,
     ComponentRunner,
@@ -18,7 +18,7 @@ from swarmlab.component import (
     TimerFired,
     TimerPort,
 )
-from swarmlab.store import Committed, ProposalResult, Snapshot, Store
+from swarmlab.framework.store import Committed, ProposalResult, Snapshot, Store
 
 
 class ManagerWiring:

@@ -8,13 +8,13 @@ also decides for a swarm that others manage; `NodeLifecycle` and `MemberLifecycl
 Never: imports an adapter.
 """
 
-from swarmlab.manager.bootstrap import ClusterBootstrap, admit_worker, bootstrap_cluster
-from swarmlab.node.decision_core import DecisionCore, ManagerConfig
-from swarmlab.node.manager import Manager
-from swarmlab.node.member_lifecycle import MemberLifecycle
-from swarmlab.node.member_ports import LogKeys, MemberStart, NodeRecord
-from swarmlab.node.node_lifecycle import NodeLifecycle
-from swarmlab.node.ports import (
+from swarmlab.control_plane.manager.bootstrap import ClusterBootstrap, admit_worker, bootstrap_cluster
+from swarmlab.control_plane.node.decision_core import DecisionCore, ManagerConfig
+from swarmlab.control_plane.node.manager import Manager
+from swarmlab.control_plane.node.member_lifecycle import MemberLifecycle
+from swarmlab.control_plane.node.member_ports import LogKeys, MemberStart, NodeRecord
+from swarmlab.control_plane.node.node_lifecycle import NodeLifecycle
+from swarmlab.control_plane.node.ports import (
     AuthorityPorts,
     ClusterPeers,
     MessageTransport,
@@ -22,9 +22,9 @@ from swarmlab.node.ports import (
     RaftStorage,
     RaftWrite,
 )
-from swarmlab.node.raft_cluster import JoinResult, MessageOrigin, ReplicaConfig, ReplicaStatus
-from swarmlab.node.raft_metrics import raft_metrics
-from swarmlab.node.raft_snapshot import (
+from swarmlab.control_plane.node.raft_cluster import JoinResult, MessageOrigin, ReplicaConfig, ReplicaStatus
+from swarmlab.control_plane.node.raft_metrics import raft_metrics
+from swarmlab.control_plane.node.raft_snapshot import (
     MemberList,
     RaftMember,
     RaftSnapshot,
@@ -34,8 +34,8 @@ from swarmlab.node.raft_snapshot import (
     joining_manager_state,
     single_member_state,
 )
-from swarmlab.node.replica import Replica
-from swarmlab.node.worker import WorkerConfig, WorkerNode, WorkerPorts
+from swarmlab.control_plane.node.replica import Replica
+from swarmlab.control_plane.node.worker import WorkerConfig, WorkerNode, WorkerPorts
 
 __all__ = [
     "AuthorityPorts",

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable
 
 from swarmlab import api
-from swarmlab.node.raft_snapshot import MemberList, RaftMember, changed_members
-from swarmlab.raft import LogEntry, RaftId
+from swarmlab.control_plane.node.raft_snapshot import MemberList, RaftMember, changed_members
+from swarmlab.control_plane.raft import LogEntry, RaftId
 
 
 class AddressBook:

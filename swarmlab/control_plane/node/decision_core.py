@@ -12,7 +12,16 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.control_plane.forecast import DecisionState
+from swarmlab.control_plane.manager.meter import ManagerMeter
+from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
+from swarmlab.control_plane.manager.wiring import ManagerWiring
+from swarmlab.control_plane.node.own_policy import OwnPolicy
+from swarmlab.control_plane.node.plugin_admin import PluginAdmin
+from swarmlab.control_plane.node.policy_keeper import FilesReloaded, PolicyKeeper
+from swarmlab.control_plane.node.ports import Ports
+from swarmlab.control_plane.recording import DecisionRecorder
+from swarmlab.framework.component import (
     Component,
     Effect,
     EffectHandler,
@@ -21,24 +30,15 @@ from swarmlab.component import (
     Record,
     derived_rng,
 )
-from swarmlab.manager.forecast import DecisionState
-from swarmlab.manager.meter import ManagerMeter
-from swarmlab.manager.meter.latest_usage import LatestUsage
-from swarmlab.manager.moves import ORCHESTRATOR, PlanOutdated
-from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
-from swarmlab.manager.recording import DecisionRecorder
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.scheduler.scheduler import QUEUE_TICK, fault_records
-from swarmlab.manager.wiring import ManagerWiring
-from swarmlab.metrics.catalogue import CATALOGUE
-from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
-from swarmlab.node.own_policy import OwnPolicy
-from swarmlab.node.plugin_admin import PluginAdmin
-from swarmlab.node.policy_keeper import FilesReloaded, PolicyKeeper
-from swarmlab.node.ports import Ports
+from swarmlab.framework.metrics.catalogue import CATALOGUE
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Entry, ProposalResult, Proposer, Snapshot, Store
 from swarmlab.plugin import Host
-from swarmlab.store import EMPTY, BecameLeader, Committed, Entry, ProposalResult, Proposer, Snapshot, Store
+from swarmlab.scheduling.moves import ORCHESTRATOR, PlanOutdated
+from swarmlab.scheduling.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.scheduler import QUEUE_TICK, fault_records
 
 
 class TimedProposer:

@@ -5,10 +5,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.node.pipeline import Pipeline
-from swarmlab.node.ports import Done
-from swarmlab.raft import Raft, RaftId, Role
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.node.pipeline import Pipeline
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.control_plane.raft import Raft, RaftId, Role
+from swarmlab.framework.store import Snapshot
 
 
 class _PendingProposal(NamedTuple):

@@ -6,26 +6,26 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
-from swarmlab.ca import CARequest, CertificateAuthority, MakeRoot, Sign
-from swarmlab.component import Component, Disconnected, Effect, EffectHandler, Received, Send, effect_handler
-from swarmlab.manager.bootstrap import control_plane_components
-from swarmlab.manager.controlapi import attach_network, detach_network
-from swarmlab.manager.dispatcher import Dispatcher
-from swarmlab.manager.keymanager import KeyManager
-from swarmlab.manager.logbroker import LogBroker
-from swarmlab.manager.meter.usage_collector import UsageCollector
-from swarmlab.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
-from swarmlab.manager.route_distributor import RouteDistributor
-from swarmlab.node.decision_core import DecisionCore, ManagerConfig
-from swarmlab.node.own_policy import OwnPolicy
-from swarmlab.node.ports import NO_PEERS, AuthorityPorts, ClusterPeers, Ports
+from swarmlab.control_plane.ca import CARequest, CertificateAuthority, MakeRoot, Sign
+from swarmlab.control_plane.manager.bootstrap import control_plane_components
+from swarmlab.control_plane.manager.controlapi import attach_network, detach_network
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.control_plane.manager.keymanager import KeyManager
+from swarmlab.control_plane.manager.logbroker import LogBroker
+from swarmlab.control_plane.manager.meter.usage_collector import UsageCollector
+from swarmlab.control_plane.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
+from swarmlab.control_plane.manager.route_distributor import RouteDistributor
+from swarmlab.control_plane.node.decision_core import DecisionCore, ManagerConfig
+from swarmlab.control_plane.node.own_policy import OwnPolicy
+from swarmlab.control_plane.node.ports import NO_PEERS, AuthorityPorts, ClusterPeers, Ports
+from swarmlab.control_plane.raft import RaftId
+from swarmlab.framework.component import Component, Disconnected, Effect, EffectHandler, Received, Send, effect_handler
+from swarmlab.framework.store import EMPTY, Proposer, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory
-from swarmlab.raft import RaftId
-from swarmlab.store import EMPTY, Proposer, Snapshot
 
 if TYPE_CHECKING:
-    from swarmlab.node.replica import Replica
+    from swarmlab.control_plane.node.replica import Replica
 
 
 class Manager(DecisionCore):

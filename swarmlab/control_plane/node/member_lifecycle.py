@@ -6,11 +6,11 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.node.member_ports import C, LogKeys, MemberPorts, MemberStart, MemberStorage, WakeUp
-from swarmlab.node.raft_cluster import ReplicaStatus
-from swarmlab.node.raft_snapshot import RecoveredState, joining_manager_state
-from swarmlab.node.replica import Replica
-from swarmlab.raft import NO_MEMBER
+from swarmlab.control_plane.node.member_ports import C, LogKeys, MemberPorts, MemberStart, MemberStorage, WakeUp
+from swarmlab.control_plane.node.raft_cluster import ReplicaStatus
+from swarmlab.control_plane.node.raft_snapshot import RecoveredState, joining_manager_state
+from swarmlab.control_plane.node.replica import Replica
+from swarmlab.control_plane.raft import NO_MEMBER
 
 T = TypeVar("T")
 

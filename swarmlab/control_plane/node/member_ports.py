@@ -5,11 +5,11 @@ from contextlib import AbstractAsyncContextManager
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from swarmlab import api
-from swarmlab.ca import Identity
-from swarmlab.node.raft_cluster import JoinResult
-from swarmlab.node.raft_snapshot import RecoveredState
-from swarmlab.node.replica import Replica
-from swarmlab.raft import RaftId
+from swarmlab.control_plane.ca import Identity
+from swarmlab.control_plane.node.raft_cluster import JoinResult
+from swarmlab.control_plane.node.raft_snapshot import RecoveredState
+from swarmlab.control_plane.node.replica import Replica
+from swarmlab.control_plane.raft import RaftId
 
 
 class NodeRecord(api.Value, frozen=True, kw_only=True):

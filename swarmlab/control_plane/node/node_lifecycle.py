@@ -7,10 +7,10 @@ from typing import Any, Generic, Protocol, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.node.member_lifecycle import REJOIN, MemberLifecycle, call_in_turn
-from swarmlab.node.member_ports import C, MemberStart, MemberStorage, NodeRecord
-from swarmlab.node.raft_snapshot import RaftMember, RecoveredState, single_member_state
-from swarmlab.node.replica import Replica
+from swarmlab.control_plane.node.member_lifecycle import REJOIN, MemberLifecycle, call_in_turn
+from swarmlab.control_plane.node.member_ports import C, MemberStart, MemberStorage, NodeRecord
+from swarmlab.control_plane.node.raft_snapshot import RaftMember, RecoveredState, single_member_state
+from swarmlab.control_plane.node.replica import Replica
 
 #: Why a worker cannot recover a cluster.
 NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"

@@ -8,7 +8,7 @@ from functools import cache
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.policy import PolicyReport, SchedulingPolicy
+from swarmlab.control_plane.manager.policy import PolicyReport, SchedulingPolicy
 from swarmlab.plugin import QUEUE_PREFIX, Host
 from swarmlab.plugin.hosting.caller import RULE_HOOKS
 from swarmlab.plugin.hosting.file_import import read_sources

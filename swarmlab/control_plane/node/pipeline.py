@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.node.ports import MessageTransport, RaftStorage, RaftWrite
-from swarmlab.node.raft_cluster import RaftCluster
-from swarmlab.node.raft_snapshot import RaftSnapshot
-from swarmlab.raft import LogEntry, Message, MessageKind, Raft, Ready, SnapshotMeta
-from swarmlab.store import Store
+from swarmlab.control_plane.node.ports import MessageTransport, RaftStorage, RaftWrite
+from swarmlab.control_plane.node.raft_cluster import RaftCluster
+from swarmlab.control_plane.node.raft_snapshot import RaftSnapshot
+from swarmlab.control_plane.raft import LogEntry, Message, MessageKind, Raft, Ready, SnapshotMeta
+from swarmlab.framework.store import Store
 
 #: Entries may take this many times the bytes of the snapshot before a new one replaces them. So disk and memory follow
 #: the size of the state, and snapshots cost a fifth of all written bytes at most (Raft thesis 5.1.2).

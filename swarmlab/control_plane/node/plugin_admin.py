@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.manager.policy import read_policy
-from swarmlab.manager.scheduler import Scheduler
+from swarmlab.control_plane.manager.policy import read_policy
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of, reload_plugins
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler import Scheduler
 
 #: Records an event: (component, name, fields).
 Recorder = Callable[[str, str, Mapping[str, Any]], None]

@@ -5,8 +5,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import RETRY_TIMER, Effect, Event, ProposalItem, ProposalQueue, Proposed, Record, TimerFired
-from swarmlab.manager.policy import (
+from swarmlab.control_plane.manager.policy import (
     POLICY_LABEL,
     SchedulingPolicy,
     StoredPolicy,
@@ -17,9 +16,19 @@ from swarmlab.manager.policy import (
     read_report,
     to_label,
 )
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.node.own_policy import OwnPolicy
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.control_plane.node.own_policy import OwnPolicy
+from swarmlab.framework.component import (
+    RETRY_TIMER,
+    Effect,
+    Event,
+    ProposalItem,
+    ProposalQueue,
+    Proposed,
+    Record,
+    TimerFired,
+)
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 
 
 class FilesReloaded(Event, frozen=True):

@@ -5,11 +5,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from swarmlab import api
-from swarmlab.ca import MakeRoot, RootMade, Sign, Signed
-from swarmlab.component import TimerPort
-from swarmlab.node.raft_snapshot import RaftSnapshot
-from swarmlab.raft import HardState, LogEntry, Message, RaftId
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.ca import MakeRoot, RootMade, Sign, Signed
+from swarmlab.control_plane.node.raft_snapshot import RaftSnapshot
+from swarmlab.control_plane.raft import HardState, LogEntry, Message, RaftId
+from swarmlab.framework.component import TimerPort
+from swarmlab.framework.store import Snapshot
 
 
 class Ports(NamedTuple):

@@ -7,10 +7,19 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.node.address_book import AddressBook
-from swarmlab.node.ports import Done
-from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, encode_member
-from swarmlab.raft import NO_MEMBER, ConfigChange, ConfigChangeKind, Message, MessageKind, Raft, RaftId, Role
+from swarmlab.control_plane.node.address_book import AddressBook
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.control_plane.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, encode_member
+from swarmlab.control_plane.raft import (
+    NO_MEMBER,
+    ConfigChange,
+    ConfigChangeKind,
+    Message,
+    MessageKind,
+    Raft,
+    RaftId,
+    Role,
+)
 
 #: Error for a member that was removed. Earlier versions compare this text.
 REMOVED = "this member was removed from the raft group"

@@ -3,8 +3,8 @@
 from collections import Counter
 
 from swarmlab import api
-from swarmlab.metrics.registry import Distribution, Labels
-from swarmlab.node.replica import Replica
+from swarmlab.control_plane.node.replica import Replica
+from swarmlab.framework.metrics.registry import Distribution, Labels
 
 
 def raft_metrics(replica: Replica) -> dict[str, dict[Labels, float | Distribution]]:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     NO_MEMBER,
     ConfigChange,
     ConfigChangeKind,
@@ -20,8 +20,8 @@ from swarmlab.raft import (
     RaftId,
     SnapshotMeta,
 )
-from swarmlab.raft.codec import decode_change
-from swarmlab.store import EMPTY, Snapshot, apply_entry, decode_chunks, encode_chunks
+from swarmlab.control_plane.raft.codec import decode_change
+from swarmlab.framework.store import EMPTY, Snapshot, apply_entry, decode_chunks, encode_chunks
 
 _ENCODER = msgspec.msgpack.Encoder()
 

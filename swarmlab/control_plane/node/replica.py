@@ -6,11 +6,11 @@ from contextlib import suppress
 from typing import Any
 
 from swarmlab import api
-from swarmlab.node.address_book import AddressBook
-from swarmlab.node.leader_term import Answer, LeaderTerm, LinearizableReads
-from swarmlab.node.pipeline import Pipeline
-from swarmlab.node.ports import MessageTransport, RaftStorage
-from swarmlab.node.raft_cluster import (
+from swarmlab.control_plane.node.address_book import AddressBook
+from swarmlab.control_plane.node.leader_term import Answer, LeaderTerm, LinearizableReads
+from swarmlab.control_plane.node.pipeline import Pipeline
+from swarmlab.control_plane.node.ports import MessageTransport, RaftStorage
+from swarmlab.control_plane.node.raft_cluster import (
     OTHER_HISTORY,
     REMOVED,
     JoinCallback,
@@ -21,8 +21,8 @@ from swarmlab.node.raft_cluster import (
     ReplicaStatus,
     is_response,
 )
-from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, RecoveredState
-from swarmlab.raft import (
+from swarmlab.control_plane.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, RecoveredState
+from swarmlab.control_plane.raft import (
     NO_MEMBER,
     ConfigChangeKind,
     EntryKind,
@@ -35,8 +35,8 @@ from swarmlab.raft import (
     RaftId,
     Ready,
 )
-from swarmlab.raft.codec import decode_change
-from swarmlab.store import Entry, Snapshot, Store
+from swarmlab.control_plane.raft.codec import decode_change
+from swarmlab.framework.store import Entry, Snapshot, Store
 
 #: Largest entry: SwarmKit's limit of a transaction.
 MAX_ENTRY_BYTES = 3 << 19

@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.agent import CALL_TIMEOUT, Agent
-from swarmlab.agent.exec import (
+from swarmlab.control_plane.agent import CALL_TIMEOUT, Agent
+from swarmlab.control_plane.agent.exec import (
     Configure,
     Describe,
     Execute,
@@ -16,7 +16,8 @@ from swarmlab.agent.exec import (
     Retire,
     TaskRecord,
 )
-from swarmlab.component import (
+from swarmlab.control_plane.node.ports import Ports
+from swarmlab.framework.component import (
     CancelTimer,
     ComponentRunner,
     Disconnected,
@@ -29,7 +30,6 @@ from swarmlab.component import (
     derived_rng,
     effect_handler,
 )
-from swarmlab.node.ports import Ports
 
 #: The agent's address for its current manager.
 MANAGER = "manager"

@@ -6,10 +6,10 @@ Gives: `Ready`: what to write, send and apply, in the only safe order.
 Never: reads a clock, writes, sends, or reads the data of entries.
 """
 
-from swarmlab.raft.codec import decode_change, decode_message, encode_change, encode_message
-from swarmlab.raft.config import MemberConfig
-from swarmlab.raft.membership import apply_change, check_change
-from swarmlab.raft.messages import (
+from swarmlab.control_plane.raft.codec import decode_change, decode_message, encode_change, encode_message
+from swarmlab.control_plane.raft.config import MemberConfig
+from swarmlab.control_plane.raft.membership import apply_change, check_change
+from swarmlab.control_plane.raft.messages import (
     NO_MEMBER,
     ConfigChange,
     ConfigChangeKind,
@@ -26,9 +26,9 @@ from swarmlab.raft.messages import (
     Role,
     SnapshotMeta,
 )
-from swarmlab.raft.progress import FollowerProgress as ProgressStatus
-from swarmlab.raft.progress import ReplicationState
-from swarmlab.raft.raft import Raft
+from swarmlab.control_plane.raft.progress import FollowerProgress as ProgressStatus
+from swarmlab.control_plane.raft.progress import ReplicationState
+from swarmlab.control_plane.raft.raft import Raft
 
 __all__ = [
     "NO_MEMBER",

@@ -3,7 +3,7 @@
 import msgspec
 
 from swarmlab.api.errors import InvalidSpec, StateError
-from swarmlab.raft.messages import ConfigChange, Message
+from swarmlab.control_plane.raft.messages import ConfigChange, Message
 
 _ENCODER = msgspec.msgpack.Encoder()
 _MESSAGE = msgspec.msgpack.Decoder(Message)

@@ -2,7 +2,7 @@
 
 from swarmlab.api.errors import InvalidSpec
 from swarmlab.api.value import Value
-from swarmlab.raft.messages import RaftId
+from swarmlab.control_plane.raft.messages import RaftId
 
 
 class MemberConfig(Value, frozen=True, kw_only=True):

@@ -1,9 +1,9 @@
 """Follower role: makes the log equal to that of the term's leader (paper, section 5.3)."""
 
-from swarmlab.raft.log import RaftLog
-from swarmlab.raft.membership import Memberships
-from swarmlab.raft.messages import Message, MessageKind, SnapshotMeta
-from swarmlab.raft.outbox import Outbox
+from swarmlab.control_plane.raft.log import RaftLog
+from swarmlab.control_plane.raft.membership import Memberships
+from swarmlab.control_plane.raft.messages import Message, MessageKind, SnapshotMeta
+from swarmlab.control_plane.raft.outbox import Outbox
 
 
 class Follower:

@@ -5,9 +5,9 @@ from typing import Any
 
 from swarmlab.api.errors import NotFound, Precondition, ProposalDropped
 from swarmlab.api.value import Value
-from swarmlab.raft.config import MemberConfig
-from swarmlab.raft.log import RaftLog
-from swarmlab.raft.messages import (
+from swarmlab.control_plane.raft.config import MemberConfig
+from swarmlab.control_plane.raft.log import RaftLog
+from swarmlab.control_plane.raft.messages import (
     NO_MEMBER,
     ConfState,
     LogEntry,
@@ -16,9 +16,9 @@ from swarmlab.raft.messages import (
     RaftId,
     ReadReady,
 )
-from swarmlab.raft.outbox import Outbox
-from swarmlab.raft.progress import FollowerProgress, ReplicationState
-from swarmlab.raft.quorum import majority_size, majority_value
+from swarmlab.control_plane.raft.outbox import Outbox
+from swarmlab.control_plane.raft.progress import FollowerProgress, ReplicationState
+from swarmlab.control_plane.raft.quorum import majority_size, majority_value
 
 
 class PendingReadIndex(Value, frozen=True):

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 
 from swarmlab.api.errors import StateError
-from swarmlab.raft.messages import InitialState, LogEntry, SnapshotMeta
+from swarmlab.control_plane.raft.messages import InitialState, LogEntry, SnapshotMeta
 
 #: Bytes that an entry counts in addition to its data, so that empty entries are not free.
 ENTRY_BYTES = 16

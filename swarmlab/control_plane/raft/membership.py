@@ -13,8 +13,8 @@ from bisect import bisect_right
 from collections.abc import Iterable
 
 from swarmlab.api.errors import AlreadyExists, InvalidSpec, NotFound, Precondition
-from swarmlab.raft.codec import decode_change
-from swarmlab.raft.messages import (
+from swarmlab.control_plane.raft.codec import decode_change
+from swarmlab.control_plane.raft.messages import (
     NO_MEMBER,
     ConfigChange,
     ConfigChangeKind,

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from swarmlab.raft.messages import Message, MessageKind, RaftId
+from swarmlab.control_plane.raft.messages import Message, MessageKind, RaftId
 
 
 class Outbox:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 
-from swarmlab.raft.messages import RaftId
+from swarmlab.control_plane.raft.messages import RaftId
 
 
 def majority_size(voters: Sequence[RaftId]) -> int:

@@ -4,13 +4,13 @@ import random
 from collections.abc import Mapping
 
 from swarmlab.api.errors import NotLeader, ProposalDropped
-from swarmlab.raft.codec import encode_change
-from swarmlab.raft.config import MemberConfig
-from swarmlab.raft.follower import Follower
-from swarmlab.raft.leader import Leader
-from swarmlab.raft.log import RaftLog
-from swarmlab.raft.membership import Memberships, check_change
-from swarmlab.raft.messages import (
+from swarmlab.control_plane.raft.codec import encode_change
+from swarmlab.control_plane.raft.config import MemberConfig
+from swarmlab.control_plane.raft.follower import Follower
+from swarmlab.control_plane.raft.leader import Leader
+from swarmlab.control_plane.raft.log import RaftLog
+from swarmlab.control_plane.raft.membership import Memberships, check_change
+from swarmlab.control_plane.raft.messages import (
     NO_MEMBER,
     ConfigChange,
     ConfState,
@@ -26,9 +26,9 @@ from swarmlab.raft.messages import (
     Role,
     SnapshotMeta,
 )
-from swarmlab.raft.outbox import Outbox
-from swarmlab.raft.progress import FollowerProgress
-from swarmlab.raft.quorum import VoteResult, count_votes
+from swarmlab.control_plane.raft.outbox import Outbox
+from swarmlab.control_plane.raft.progress import FollowerProgress
+from swarmlab.control_plane.raft.quorum import VoteResult, count_votes
 
 #: `Message.context` of a vote request after a transfer: members grant it although they have a recent leader.
 TRANSFER = b"transfer"

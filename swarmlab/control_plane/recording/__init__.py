@@ -7,7 +7,7 @@ Gives: frames as bytes; for each assigned task, the node that another plugin hos
 Never: changes a decision, keeps a secret, opens a file or waits.
 """
 
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.recording.frames import (
     FORMAT,
     CommitFrame,
     Frame,
@@ -19,8 +19,14 @@ from swarmlab.manager.recording.frames import (
     SnapshotChunk,
     SnapshotStart,
 )
-from swarmlab.manager.recording.recorder import CommitSeen, DecisionRecorder, RecorderEvent, TermEnded, TermStarted
-from swarmlab.manager.recording.redaction import Redactor
+from swarmlab.control_plane.recording.recorder import (
+    CommitSeen,
+    DecisionRecorder,
+    RecorderEvent,
+    TermEnded,
+    TermStarted,
+)
+from swarmlab.control_plane.recording.redaction import Redactor
 
 __all__ = [
     "FORMAT",

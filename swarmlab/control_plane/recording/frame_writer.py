@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.forecast import DecisionState
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.forecast import DecisionState
+from swarmlab.control_plane.recording.frames import (
     FORMAT,
     QUEUE_FORMAT,
     CommitFrame,
@@ -19,12 +19,12 @@ from swarmlab.manager.recording.frames import (
     UsageFrame,
     encode_frame,
 )
-from swarmlab.manager.recording.recorder import CommitSeen, RecorderEvent
-from swarmlab.manager.recording.redaction import Redactor
+from swarmlab.control_plane.recording.recorder import CommitSeen, RecorderEvent
+from swarmlab.control_plane.recording.redaction import Redactor
+from swarmlab.framework.store import Snapshot, apply_entry, encode_chunks
+from swarmlab.framework.store.codec import encode_change, encode_entry
 from swarmlab.plugin import Host, Samples
 from swarmlab.plugin.hosting.usage_history import SlotSamples
-from swarmlab.store import Snapshot, apply_entry, encode_chunks
-from swarmlab.store.codec import encode_change, encode_entry
 
 #: Changes that are encoded without a pause.
 CHANGES_PER_STEP = 200

@@ -7,14 +7,14 @@ import msgspec
 from msgspec import field
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
+from swarmlab.framework.process.message_socket import encode_message, pop_message
+from swarmlab.framework.store import Snapshot, decode_chunks
 from swarmlab.plugin import Host, Samples
 from swarmlab.plugin.hosting.host import PREEMPTION_BUDGET
 from swarmlab.plugin.hosting.loading import load_installed, replace_defaults
 from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory
-from swarmlab.process.message_socket import encode_message, pop_message
-from swarmlab.store import Snapshot, decode_chunks
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 
 #: Version of the frame format. A reader refuses later ones. A recording has the first one that can hold it:
 #: 2 with a queue, 3 with samples of workers.

@@ -6,9 +6,7 @@ from statistics import median
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.manager.job_labels import PREEMPTED_AT, RAN, STOPPED, read_number
-from swarmlab.manager.mirrored_moves import KnownImages
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.recording.frames import (
     AnyFrame,
     CommitFrame,
     MovesPlanned,
@@ -17,8 +15,10 @@ from swarmlab.manager.recording.frames import (
     UsageFrame,
     snapshot_of,
 )
-from swarmlab.manager.virtual_cluster import TaskEnd
-from swarmlab.store import EMPTY, Snapshot, apply_entry, diff_snapshots
+from swarmlab.control_plane.virtual.mirrored_moves import KnownImages
+from swarmlab.control_plane.virtual.virtual_cluster import TaskEnd
+from swarmlab.framework.store import EMPTY, Snapshot, apply_entry, diff_snapshots
+from swarmlab.scheduling.facts.job_labels import PREEMPTED_AT, RAN, STOPPED, read_number
 
 #: Position of a task: its service, and its slot or, for global services, its node.
 SlotPosition = tuple[api.ServiceId, int, api.NodeId]

@@ -4,14 +4,14 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.component import Effect, Event
-from swarmlab.manager.rebalancer import PlanWithContext
-from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
-from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
+from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame
+from swarmlab.framework.component import Effect, Event
+from swarmlab.framework.store import BecameLeader, Committed
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS
 from swarmlab.plugin.hosting.usage_history import SlotSamples
-from swarmlab.store import BecameLeader, Committed
+from swarmlab.scheduling.rebalancer import PlanWithContext
+from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 
 
 class CommitSeen(NamedTuple):

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.mount_sources import is_bound_volume
-from swarmlab.manager.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
-from swarmlab.manager.mounts import find_own_name
-from swarmlab.manager.moves import PROMISE_KIND, REBALANCER_STATE
-from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
+from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
+from swarmlab.scheduling.facts.mounts import find_own_name
+from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
+from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
 
 T = TypeVar("T", bound=api.StoreObject)
 

@@ -5,9 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.recording.frames import (
     AnyFrame,
     CommitFrame,
     Gap,
@@ -18,10 +16,12 @@ from swarmlab.manager.recording.frames import (
     UsageFrame,
     snapshot_of,
 )
-from swarmlab.manager.recording.shadow_scheduler import RoundResult, ShadowScheduler
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED
+from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, ShadowScheduler
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.store import Snapshot, apply_entry
 from swarmlab.plugin import Host, Samples
-from swarmlab.store import Snapshot, apply_entry
+from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 
 #: Creates {name: plugin host of a shadow scheduler} from the start of a snapshot.
 ShadowFactory = Callable[[SnapshotStart], Mapping[str, Host]]

@@ -8,13 +8,13 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Record
-from swarmlab.manager.recording.frames import AnyFrame, Gap, RoundFrame, SnapshotStart
-from swarmlab.manager.recording.replayer import FrameReplayer, ReplayedCommit, TaskPlacement
-from swarmlab.manager.recording.shadow_scheduler import RoundResult, StrategyCall
-from swarmlab.manager.scheduler.columns.demand import reservations
-from swarmlab.metrics.quality import imbalance
+from swarmlab.control_plane.recording.frames import AnyFrame, Gap, RoundFrame, SnapshotStart
+from swarmlab.control_plane.recording.replayer import FrameReplayer, ReplayedCommit, TaskPlacement
+from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, StrategyCall
+from swarmlab.framework.component import Record
+from swarmlab.framework.metrics.quality import imbalance
 from swarmlab.plugin import NOT_SEARCHED, Host, Placement, Plan, PluginError, Strategy, parse_choice
+from swarmlab.scheduling.scheduler.columns.demand import reservations
 
 REGRET_EVERY = api.Duration(30 * api.SECOND)
 #: The strategy that finds the best plan.

@@ -5,21 +5,21 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.manager.rebalancer import load_state
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.scheduler.decision_history import DecisionHistory
-from swarmlab.manager.scheduler.pending_tasks import PendingTasks
-from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.run_times import find_runs, is_counting, with_runs
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import ClusterView, Group, Host, Plan, PluginError, RunTimeHistory, Samples, Trigger, choices_of
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer import load_state
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
+from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.run_times import find_runs, is_counting, with_runs
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class StrategyCall(NamedTuple):

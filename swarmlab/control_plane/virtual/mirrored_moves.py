@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 
 class KnownImages:
@@ -40,7 +40,7 @@ def repeat_settings(before: Snapshot, after: Snapshot, target: Snapshot) -> Iter
 
     The copy keeps its own moves, and so its own budgets, cool-downs and halts.
     """
-    from swarmlab.manager.rebalancer.state import load_state, state_changes  # Most simulations can save this import.
+    from swarmlab.scheduling.rebalancer.state import load_state, state_changes  # Most simulations can save this import.
 
     was, now, own = load_state(before), load_state(after), load_state(target)
     wanted = replace(own, settings=now.settings, paused=now.paused)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 #: Among the parameters of a run, the settings of the rebalancer begin with this.
 SETTING_PREFIX = "rebalancer."
@@ -111,8 +111,8 @@ class ObstacleCounter:
         if not self._has_plans and not view.by_name(api.Extension, "swarmlab.rebalancer"):
             return found
         # Most runs can save these imports.
-        from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
-        from swarmlab.manager.rebalancer.state import load_state
+        from swarmlab.scheduling.rebalancer.plan_execution import UNDER_WAY
+        from swarmlab.scheduling.rebalancer.state import load_state
 
         state = load_state(view)
         waits = self._postponed_at is not None and elapsed - self._postponed_at <= state.settings.window

@@ -7,9 +7,9 @@ orchestrator, since those of a swarm would create other tasks: they get the pods
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED
-from swarmlab.manager.service_health import is_pod
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.service_health import is_pod
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 
 
 def take_over_pods(view: Snapshot) -> api.Changes:

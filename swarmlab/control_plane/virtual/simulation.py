@@ -8,14 +8,14 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue
-from swarmlab.manager.move_obstacles import SETTING_PREFIX
-from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.framework.component.virtual_time import EventQueue
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.registry import check_rebalance_strategy
 from swarmlab.plugin.hosting.validation import require_decisions
-from swarmlab.store import Committed, Snapshot
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class ObservedCluster(Protocol):

@@ -14,28 +14,28 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Component, Record, derived_rng
-from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
-from swarmlab.manager.mirrored_moves import KnownImages
-from swarmlab.manager.moves import MOVE_FROM, MOVED
-from swarmlab.manager.node_availability import BOOTING, SWITCHED_OFF
-from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
-from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
-from swarmlab.manager.orchestrator.services import GlobalOrchestrator
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory, NodeColumns
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.simulated_pods import take_over_pods
-from swarmlab.manager.task_states import node_is_lost
-from swarmlab.manager.wiring import ManagerWiring
+from swarmlab.control_plane.manager.bootstrap import bootstrap_cluster, control_plane_components
+from swarmlab.control_plane.manager.wiring import ManagerWiring
+from swarmlab.control_plane.virtual.mirrored_moves import KnownImages
+from swarmlab.control_plane.virtual.simulated_pods import take_over_pods
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.component import Component, Record, derived_rng
+from swarmlab.framework.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
+from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
 from swarmlab.plugin import Host
 from swarmlab.plugin.power import PowerState
-from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
+from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
+from swarmlab.scheduling.facts.task_states import node_is_lost
+from swarmlab.scheduling.moves import MOVE_FROM, MOVED
+from swarmlab.scheduling.orchestrator.cleanup import ConstraintEnforcer
+from swarmlab.scheduling.orchestrator.jobs import JobsOrchestrator
+from swarmlab.scheduling.orchestrator.services import GlobalOrchestrator
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 if TYPE_CHECKING:
-    from swarmlab.manager.rebalancer import PlanningMemory
+    from swarmlab.scheduling.rebalancer import PlanningMemory
 
 #: Takes a log event: virtual time since the start, component, event, fields.
 Recorder = Callable[[api.Duration, str, str, Mapping[str, Any]], None]
@@ -184,7 +184,7 @@ class VirtualCluster(VirtualManager):
         )
         self.rebalancer = None
         if moves:
-            from swarmlab.manager import rebalancer  # Most short simulations can save this import.
+            from swarmlab.scheduling import rebalancer  # Most short simulations can save this import.
 
             memory = None if afresh else state.planning or rebalancer.PlanningMemory()
             self.rebalancer = rebalancer.Rebalancer(
@@ -288,7 +288,7 @@ class VirtualCluster(VirtualManager):
         if self.rebalancer is not None:
             self.rebalancer.automatic.repeats_plans = False
         if self.rebalancer is not None and any(one.every for one in self.host.registry.proposers):
-            from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
+            from swarmlab.scheduling.rebalancer.plan_timing import RebalancerTimer
 
             self._timers.cancel(self.rebalancer.name, RebalancerTimer.EVERY)
         end = api.after(self.events.now, HORIZON)
@@ -486,7 +486,7 @@ def found_virtual_cluster(
     store.commit(bootstrap_cluster(store.view, rng("requests"), heartbeat=api.seconds(5))[0])
     store.commit(api.Changes.each(map(api.Create, nodes)))
     if settings:
-        from swarmlab.manager.rebalancer import configure
+        from swarmlab.scheduling.rebalancer import configure
 
         store.commit(configure(store.view, settings)[0])
     state = DecisionState(store.view, EPOCH, {})

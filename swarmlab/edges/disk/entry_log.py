@@ -15,7 +15,7 @@ from swarmlab.edges.disk.database import open_database, translate_errors
 from swarmlab.edges.disk.directory import make_directory, sync_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads
 from swarmlab.edges.disk.keys import open_keys
-from swarmlab.store import EMPTY, Snapshot, decode_chunks
+from swarmlab.framework.store import EMPTY, Snapshot, decode_chunks
 
 #: Name of the file in the directory of the manager.
 FILE = "manager.db"

@@ -12,13 +12,13 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.control_plane.node import RaftMember, RaftSnapshot, RaftWrite, RecoveredState, decode_snapshot
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.control_plane.node.raft_snapshot import check_entries
+from swarmlab.control_plane.raft import EntryKind, HardState, LogEntry, RaftId
 from swarmlab.edges.disk.database import open_database, transaction, translate_errors
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads, Encrypter
-from swarmlab.node import RaftMember, RaftSnapshot, RaftWrite, RecoveredState, decode_snapshot
-from swarmlab.node.ports import Done
-from swarmlab.node.raft_snapshot import check_entries
-from swarmlab.raft import EntryKind, HardState, LogEntry, RaftId
 
 FILE = "raft.db"
 #: "sraf" in ASCII.

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.agent.exec import Persist, TaskRecord
+from swarmlab.control_plane.agent.exec import Persist, TaskRecord
 from swarmlab.edges.disk.database import open_database, transaction, translate_errors
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads

@@ -12,8 +12,7 @@ import aiohttp
 import msgspec
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions
-from swarmlab.docker_json import versions
+from swarmlab.control_plane.agent.exec import LogOptions
 from swarmlab.edges.docker import address as addresses
 from swarmlab.edges.docker import ssh
 from swarmlab.edges.docker.address import EngineAddress, find_engine
@@ -21,6 +20,7 @@ from swarmlab.edges.docker.errors import EngineAbsentError, EngineUnavailableErr
 from swarmlab.edges.docker.ssh import SshConnector, SshDialer
 from swarmlab.edges.docker.streams import json_objects, log_messages
 from swarmlab.edges.loop_driver import cancel_and_wait
+from swarmlab.formats.docker_json import versions
 
 #: Concurrent requests. The engine itself limits how fast containers start; the others let short requests pass while
 #: starts are slow.

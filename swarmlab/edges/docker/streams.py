@@ -7,7 +7,7 @@ import aiohttp
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_json import logs
+from swarmlab.formats.docker_json import logs
 
 
 async def json_objects(body: aiohttp.StreamReader) -> AsyncIterator[dict[str, Any]]:

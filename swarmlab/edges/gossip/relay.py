@@ -10,7 +10,7 @@ from typing import Self
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import begin_serving, cancel_and_wait
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 _log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.ca import ConnectionPeer, Identity
+from swarmlab.control_plane.ca import ConnectionPeer, Identity
 from swarmlab.edges.tls.x509 import ROLES, UNITS
 
 _PACKAGE = "docker.swarmkit.v1"

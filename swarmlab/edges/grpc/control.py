@@ -9,11 +9,11 @@ from google.protobuf.descriptor import FieldDescriptor
 from swarmlab import api
 from swarmlab.api.proto.control_pb2 import DESCRIPTOR
 from swarmlab.api.wire import decode
+from swarmlab.control_plane.manager import controlapi
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Answer, Methods
-from swarmlab.manager import controlapi
-from swarmlab.process.system_calls import has_epoll
-from swarmlab.store import Snapshot
+from swarmlab.framework.process.system_calls import has_epoll
+from swarmlab.framework.store import Snapshot
 
 SERVICE = DESCRIPTOR.services_by_name["Control"]
 #: {name in the protocol: enum}, for filters.

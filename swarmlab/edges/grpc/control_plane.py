@@ -7,13 +7,13 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from swarmlab import api
+from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist, stop_by_user
+from swarmlab.control_plane.node import JoinResult, Manager, Replica
+from swarmlab.control_plane.node.decision_core import Request
+from swarmlab.control_plane.raft import RaftId
 from swarmlab.edges.grpc.health import check_reachable
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.manager.controlapi.nodes import current_blacklist, stop_by_user
-from swarmlab.node import JoinResult, Manager, Replica
-from swarmlab.node.decision_core import Request
-from swarmlab.raft import RaftId
-from swarmlab.store import CommitSubscription, Committed, Snapshot
+from swarmlab.framework.store import CommitSubscription, Committed, Snapshot
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple, Self, TypeVar
 import grpc
 
 from swarmlab import api
-from swarmlab.agent import CALL_TIMEOUT
 from swarmlab.api.wire import codec, decode, to_bytes
+from swarmlab.control_plane.agent import CALL_TIMEOUT
 from swarmlab.edges.grpc.errors import from_status
 from swarmlab.edges.grpc.forwarding import Channels
 from swarmlab.edges.grpc.handlers import parser

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import grpc
 
 from swarmlab import api
-from swarmlab.ca import ConnectionPeer
+from swarmlab.control_plane.ca import ConnectionPeer
 from swarmlab.edges.grpc.authorisation import Caller, Forwarding, Rule, authorise, rule_of
 from swarmlab.edges.grpc.forwarding import Forwarder, LeaderUnavailable
 from swarmlab.edges.grpc.handlers import Behaviour, Context, WrappedHandler, abort, replace_behaviour

@@ -10,9 +10,9 @@ from typing import Any, Protocol
 import grpc
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions, TaskRecord
-from swarmlab.agent.exec import TaskLogLine as Line
 from swarmlab.api.wire import to_bytes
+from swarmlab.control_plane.agent.exec import LogOptions, TaskRecord
+from swarmlab.control_plane.agent.exec import TaskLogLine as Line
 from swarmlab.edges.loop_driver import cancel_and_wait
 
 _log = logging.getLogger(__name__)

@@ -10,13 +10,13 @@ import grpc
 
 from swarmlab import api
 from swarmlab.api.proto import membership_pb2
+from swarmlab.control_plane.node import JoinResult, MemberList, RaftMember
+from swarmlab.control_plane.raft import NO_MEMBER, RaftId
 from swarmlab.edges.grpc import health
 from swarmlab.edges.grpc.authorisation import RAFT, RAFT_ID, SPEAKS
 from swarmlab.edges.grpc.handlers import Methods
 from swarmlab.edges.grpc.interceptor import current_caller, current_node_id
 from swarmlab.edges.grpc.rpc_client import call_server
-from swarmlab.node import JoinResult, MemberList, RaftMember
-from swarmlab.raft import NO_MEMBER, RaftId
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from swarmlab import api
 from swarmlab.api.proto import ca_pb2, dispatcher_pb2, logbroker_pb2, relay_pb2, resource_pb2
 from swarmlab.api.wire import decode, encode
-from swarmlab.ca import CARequest
+from swarmlab.control_plane.ca import CARequest
 from swarmlab.edges.grpc.call_router import CallRouter
 from swarmlab.edges.grpc.handlers import Methods
 from swarmlab.edges.grpc.interceptor import current_caller, current_node_id

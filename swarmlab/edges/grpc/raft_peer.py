@@ -9,10 +9,10 @@ from typing import Any, NoReturn
 import grpc
 
 from swarmlab.api.proto.raft_pb2 import DESCRIPTOR, Parcel, ParcelsReceived, Piece
+from swarmlab.control_plane.node import RaftSnapshot
+from swarmlab.control_plane.node.replica import Replica
+from swarmlab.control_plane.raft import Message, RaftId, encode_message
 from swarmlab.edges.loop_driver import FailureSignal
-from swarmlab.node import RaftSnapshot
-from swarmlab.node.replica import Replica
-from swarmlab.raft import Message, RaftId, encode_message
 
 SERVICE = DESCRIPTOR.services_by_name["Raft"]
 CARRY, INSTALL = (f"/{SERVICE.full_name}/{name}" for name in ("Carry", "Install"))

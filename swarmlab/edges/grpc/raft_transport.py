@@ -8,11 +8,11 @@ import grpc
 
 from swarmlab import api
 from swarmlab.api.proto.raft_pb2 import Installed, Parcel, ParcelsReceived, Piece
+from swarmlab.control_plane.node import MessageOrigin, RaftSnapshot, Replica, decode_snapshot
+from swarmlab.control_plane.raft import Message, RaftId, decode_message
 from swarmlab.edges.grpc.handlers import abort, parser
 from swarmlab.edges.grpc.raft_peer import ADDRESS, SERVICE, Channels, RaftPeer
 from swarmlab.edges.loop_driver import FailureSignal, cancel_and_wait
-from swarmlab.node import MessageOrigin, RaftSnapshot, Replica, decode_snapshot
-from swarmlab.raft import Message, RaftId, decode_message
 
 #: Time in which a connection that is no longer used delivers its last messages, such as a member's removal.
 DRAIN_SECONDS = 8.0

@@ -8,11 +8,11 @@ from swarmlab import api
 from swarmlab.api.proto.watch_pb2 import DESCRIPTOR
 from swarmlab.api.proto.watch_pb2 import WatchMessage as WatchMessagePb
 from swarmlab.api.wire import decode, fill
+from swarmlab.control_plane.manager.controlapi.clusters import redact_cluster
+from swarmlab.control_plane.manager.controlapi.payloads import without_data
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Methods
-from swarmlab.manager.controlapi.clusters import redact_cluster
-from swarmlab.manager.controlapi.payloads import without_data
-from swarmlab.store import (
+from swarmlab.framework.store import (
     By,
     ByCustom,
     ByCustomPrefix,
@@ -31,7 +31,7 @@ from swarmlab.store import (
     ReferencesNetwork,
     ReferencesSecret,
 )
-from swarmlab.store.find import FITS, matcher
+from swarmlab.framework.store.find import FITS, matcher
 
 SERVICE = DESCRIPTOR.services_by_name["Watch"]
 #: Longest queue of commits for a slow client. Then its watch ends.

@@ -10,8 +10,8 @@ from contextlib import suppress
 from typing import NamedTuple, cast
 
 from swarmlab import api
-from swarmlab.ca import ConnectionPeer, Identity
-from swarmlab.process.connection_settings import enable_keepalive
+from swarmlab.control_plane.ca import ConnectionPeer, Identity
+from swarmlab.framework.process.connection_settings import enable_keepalive
 
 _log = logging.getLogger(__name__)
 

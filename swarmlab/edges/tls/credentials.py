@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from swarmlab import api
 from swarmlab.api.x509_checks import certificates_in, issuer_of, key_subject, public_key_of, validity_of
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.disk import make_directory, replace_file, sync_directory
 from swarmlab.edges.tls.x509 import check_chain, identity_of
 

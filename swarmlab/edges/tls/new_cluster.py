@@ -4,10 +4,10 @@ import random
 
 from swarmlab import api
 from swarmlab.api.defaults import NODE_CERT_EXPIRY
-from swarmlab.ca import BACKDATE, Identity
+from swarmlab.control_plane.ca import BACKDATE, Identity
+from swarmlab.control_plane.node import ClusterBootstrap
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.x509 import issue, make_request, make_root
-from swarmlab.node import ClusterBootstrap
 
 
 def create_credentials(

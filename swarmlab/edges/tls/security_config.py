@@ -7,12 +7,12 @@ import grpc
 
 from swarmlab import api
 from swarmlab.api.x509_checks import certificates_in
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.grpc.channel_options import COMMON_OPTIONS
 from swarmlab.edges.tls.compatibility import probe_manager
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.tunnel import TlsTunnel
-from swarmlab.process.connection_settings import load_certificate
+from swarmlab.framework.process.connection_settings import load_certificate
 
 #: Names in the certificates of managers. Clients verify them in place of the host name.
 MANAGER_NAME, CA_NAME = "swarm-manager", "swarm-ca"

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from typing import Any
 
 from swarmlab import api
-from swarmlab.ca import Identity, MakeRoot, RootMade, Sign, Signed
+from swarmlab.control_plane.ca import Identity, MakeRoot, RootMade, Sign, Signed
+from swarmlab.control_plane.node import AuthorityPorts
 from swarmlab.edges.tls.x509 import cross_sign, issue, make_root, normalize_root
-from swarmlab.node import AuthorityPorts
 
 
 def sign_certificate(request: Sign) -> Signed:

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 from cryptography import x509
 
 from swarmlab import api
-from swarmlab.ca import ConnectionPeer, Identity
+from swarmlab.control_plane.ca import ConnectionPeer, Identity
 from swarmlab.edges.loop_driver import begin_serving, cancel_and_wait
 from swarmlab.edges.scratch import socket_directory
 from swarmlab.edges.tls.connection import ConnectionCallbacks, PlainConnection, TlsConnection

@@ -27,7 +27,7 @@ from swarmlab.api.x509_checks import (
     key_subject,
     public_key_of,
 )
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 
 ROOT_NAME = "swarm-ca"
 #: Validity of a root: 20 years. SwarmKit `ca.RootCAExpiration`.

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.compose.parts import declared_name
-from swarmlab.compose.yaml_document import Section, latest_values
-from swarmlab.docker_json.networks import OVERLAY
+from swarmlab.formats.compose.parts import declared_name
+from swarmlab.formats.compose.yaml_document import Section, latest_values
+from swarmlab.formats.docker_json.networks import OVERLAY
 
 #: Keys that describe a network. Those of an external one are ignored, as by docker.
 _KEYS = ("attachable", "driver", "driver_opts", "enable_ipv4", "enable_ipv6", "internal", "ipam", "labels")

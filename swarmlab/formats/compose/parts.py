@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.compose.yaml_document import Item, Section, latest_values, truth
-from swarmlab.notation.errors import InvalidInput, suggest_names
-from swarmlab.notation.key_values import environment_file, words_of
-from swarmlab.notation.mounts import RECURSIVE
-from swarmlab.notation.paths import absolute_path, is_windows_path
-from swarmlab.notation.references import USUAL_FILE, FileRequest
+from swarmlab.formats.compose.yaml_document import Item, Section, latest_values, truth
+from swarmlab.formats.notation.errors import InvalidInput, suggest_names
+from swarmlab.formats.notation.key_values import environment_file, words_of
+from swarmlab.formats.notation.mounts import RECURSIVE
+from swarmlab.formats.notation.paths import absolute_path, is_windows_path
+from swarmlab.formats.notation.references import USUAL_FILE, FileRequest
 
 _PROPAGATIONS, _CONSISTENCIES = words_of(api.Propagation), words_of(api.MountConsistency)
 

@@ -9,16 +9,16 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.images import PULL_LABEL
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.compose.docker_form import IMAGE_LABEL
-from swarmlab.compose.parts import Volumes, read_files, read_lines, read_volumes
-from swarmlab.compose.setting_readers import READERS
-from swarmlab.compose.yaml_document import Item, Section, truth
-from swarmlab.notation.errors import suggest_names
-from swarmlab.notation.key_values import key_of, words_of
-from swarmlab.notation.numbers import count, integer
-from swarmlab.notation.references import ServiceRequest
-from swarmlab.notation.service_values import mode_field
-from swarmlab.notation.spec_fields import change_field, with_object
+from swarmlab.formats.compose.docker_form import IMAGE_LABEL
+from swarmlab.formats.compose.parts import Volumes, read_files, read_lines, read_volumes
+from swarmlab.formats.compose.setting_readers import READERS
+from swarmlab.formats.compose.yaml_document import Item, Section, truth
+from swarmlab.formats.notation.errors import suggest_names
+from swarmlab.formats.notation.key_values import key_of, words_of
+from swarmlab.formats.notation.numbers import count, integer
+from swarmlab.formats.notation.references import ServiceRequest
+from swarmlab.formats.notation.service_values import mode_field
+from swarmlab.formats.notation.spec_fields import change_field, with_object
 from swarmlab.settings import IGNORED_KEYS, REFUSED_KEYS, SERVICE_SETTINGS, ServiceSetting, SettingType
 
 #: Key with the affinity terms of a service; other tools ignore keys that begin with `x-`.

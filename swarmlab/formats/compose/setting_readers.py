@@ -8,12 +8,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.compose.yaml_document import Item, Section, latest_values, truth
-from swarmlab.notation.key_values import unique
-from swarmlab.notation.numbers import count, integer
-from swarmlab.notation.ports import check_address, long_ports, parse_ports
-from swarmlab.notation.service_values import capabilities, host_line
-from swarmlab.notation.setting_parsers import PARSERS
+from swarmlab.formats.compose.yaml_document import Item, Section, latest_values, truth
+from swarmlab.formats.notation.key_values import unique
+from swarmlab.formats.notation.numbers import count, integer
+from swarmlab.formats.notation.ports import check_address, long_ports, parse_ports
+from swarmlab.formats.notation.service_values import capabilities, host_line
+from swarmlab.formats.notation.setting_parsers import PARSERS
 from swarmlab.settings import SettingType
 
 

@@ -15,13 +15,13 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.compose.networks import read_networks
-from swarmlab.compose.parts import declared_name, read_volume
-from swarmlab.compose.service import AFFINITY, Declared, read_service
-from swarmlab.compose.yaml_document import Item, Section, YamlDocument
-from swarmlab.notation.key_values import read_text
-from swarmlab.notation.paths import absolute_path, working_directory
-from swarmlab.notation.references import ServiceRequest
+from swarmlab.formats.compose.networks import read_networks
+from swarmlab.formats.compose.parts import declared_name, read_volume
+from swarmlab.formats.compose.service import AFFINITY, Declared, read_service
+from swarmlab.formats.compose.yaml_document import Item, Section, YamlDocument
+from swarmlab.formats.notation.key_values import read_text
+from swarmlab.formats.notation.paths import absolute_path, working_directory
+from swarmlab.formats.notation.references import ServiceRequest
 from swarmlab.settings import SERVICE_SETTINGS, SettingType
 
 

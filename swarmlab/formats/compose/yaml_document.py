@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimitError, YamlLimits
-from swarmlab.compose.interpolation import interpolate
-from swarmlab.notation.errors import InvalidInput, UsageError, suggest_names
-from swarmlab.notation.key_values import read_text, split_words, words_of
-from swarmlab.notation.numbers import count, ratio
-from swarmlab.notation.paths import absolute_path
+from swarmlab.formats.compose.interpolation import interpolate
+from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
+from swarmlab.formats.notation.key_values import read_text, split_words, words_of
+from swarmlab.formats.notation.numbers import count, ratio
+from swarmlab.formats.notation.paths import absolute_path
 
 T = TypeVar("T")
 V = TypeVar("V", bound=api.Value)

@@ -6,7 +6,7 @@ Gives: JSON for `msgspec.json.encode`, or objects; `InvalidDockerJson` names the
 Never: sends or receives; `edges/docker` is the client, `docker_api` the server.
 """
 
-from swarmlab.docker_json.codec import (
+from swarmlab.formats.docker_json.codec import (
     InvalidDockerJson,
     enum_word,
     format_time,
@@ -15,8 +15,8 @@ from swarmlab.docker_json.codec import (
     parse_time,
     to_json,
 )
-from swarmlab.docker_json.networks import network_from_json, network_to_json
-from swarmlab.docker_json.objects import (
+from swarmlab.formats.docker_json.networks import network_from_json, network_to_json
+from swarmlab.formats.docker_json.objects import (
     LOCAL_STATES,
     cluster_from_json,
     cluster_to_json,
@@ -25,14 +25,14 @@ from swarmlab.docker_json.objects import (
     service_from_json,
     service_to_json,
 )
-from swarmlab.docker_json.specs import (
+from swarmlab.formats.docker_json.specs import (
     parse_service_spec,
     service_spec_from_json,
     service_spec_to_json,
     task_spec_from_json,
     task_spec_to_json,
 )
-from swarmlab.docker_json.tasks import TaskReader, TaskWriter
+from swarmlab.formats.docker_json.tasks import TaskReader, TaskWriter
 
 __all__ = [
     "LOCAL_STATES",

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar, Union, get_args, get_orig
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_json import fields as json_fields
+from swarmlab.formats.docker_json import fields as json_fields
 
 V = TypeVar("V", bound=api.Value)
 E = TypeVar("E", bound=api.OpenEnum)

@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import quote_plus, unquote_plus
 
 from swarmlab import api
-from swarmlab.docker_json.codec import parse_time
+from swarmlab.formats.docker_json.codec import parse_time
 
 #: Length of the header before each frame: stream number, three zeros, length of the frame.
 HEADER_BYTES = 8

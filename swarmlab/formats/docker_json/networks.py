@@ -8,7 +8,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_json.codec import format_time, from_json
+from swarmlab.formats.docker_json.codec import format_time, from_json
 
 #: Driver of networks across nodes.
 OVERLAY = "overlay"

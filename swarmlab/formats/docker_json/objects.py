@@ -6,8 +6,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_json.codec import from_json, to_json
-from swarmlab.docker_json.specs import service_spec_from_json, service_spec_to_json
+from swarmlab.formats.docker_json.codec import from_json, to_json
+from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
 
 #: {state of the node's process: Docker's word}
 LOCAL_STATES = {

@@ -5,7 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_json.codec import InvalidDockerJson, from_json, join_path, to_json
+from swarmlab.formats.docker_json.codec import InvalidDockerJson, from_json, join_path, to_json
 
 
 def task_spec_to_json(spec: api.TaskSpec) -> dict[str, Any]:

@@ -6,8 +6,8 @@ from typing import Any, Generic, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_json.codec import from_json, to_json
-from swarmlab.docker_json.specs import task_spec_from_json, task_spec_to_json
+from swarmlab.formats.docker_json.codec import from_json, to_json
+from swarmlab.formats.docker_json.specs import task_spec_from_json, task_spec_to_json
 
 V = TypeVar("V")
 

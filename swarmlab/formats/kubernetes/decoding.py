@@ -8,7 +8,14 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, Pod, Quantity, Requirements, parse_quantity
+from swarmlab.formats.kubernetes.objects import (
+    KubernetesNode,
+    KubernetesValue,
+    Pod,
+    Quantity,
+    Requirements,
+    parse_quantity,
+)
 
 _Object = TypeVar("_Object")
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.objects import Pod
 
 #: Label of a volume: the word for it in messages.
 VOLUME_KIND = "swarmlab.kind"

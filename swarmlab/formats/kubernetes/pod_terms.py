@@ -6,7 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import (
+from swarmlab.formats.kubernetes.objects import (
     Expression,
     Labels,
     LabelSelector,
@@ -17,8 +17,8 @@ from swarmlab.kubernetes.objects import (
     SpreadRule,
     Toleration,
 )
-from swarmlab.kubernetes.resources import placed_requests
-from swarmlab.kubernetes.rules import (
+from swarmlab.formats.kubernetes.resources import placed_requests
+from swarmlab.formats.kubernetes.rules import (
     ANY_ADDRESS,
     NAMESPACE_NAME,
     REPLICA_LABELS,

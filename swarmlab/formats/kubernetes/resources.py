@@ -11,7 +11,7 @@ from fractions import Fraction
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import (
+from swarmlab.formats.kubernetes.objects import (
     Container,
     ContainerResources,
     KubernetesNode,

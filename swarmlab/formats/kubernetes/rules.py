@@ -12,7 +12,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import (
+from swarmlab.formats.kubernetes.objects import (
     Expression,
     KubernetesValue,
     Labels,

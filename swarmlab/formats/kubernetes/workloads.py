@@ -10,18 +10,26 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Container, KubernetesNode, NodeAffinity, Pod, Requirements
-from swarmlab.kubernetes.pod_mounts import to_mounts
-from swarmlab.kubernetes.pod_terms import (
+from swarmlab.formats.kubernetes.objects import Container, KubernetesNode, NodeAffinity, Pod, Requirements
+from swarmlab.formats.kubernetes.pod_mounts import to_mounts
+from swarmlab.formats.kubernetes.pod_terms import (
     NO_KNOWLEDGE,
     shared_labels,
     to_pod_rules,
 )
-from swarmlab.kubernetes.pod_terms import ClusterKnowledge as ClusterKnowledge
-from swarmlab.kubernetes.pod_terms import find_unknown_fields as find_unknown_fields
-from swarmlab.kubernetes.pod_terms import find_unmodelled as find_unmodelled
-from swarmlab.kubernetes.resources import ALIBABA, node_resources, pod_resources, resized_spec, scored_requests
-from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL, ZONE, NodeTraits, pod_rules, to_label, to_label_name
+from swarmlab.formats.kubernetes.pod_terms import ClusterKnowledge as ClusterKnowledge
+from swarmlab.formats.kubernetes.pod_terms import find_unknown_fields as find_unknown_fields
+from swarmlab.formats.kubernetes.pod_terms import find_unmodelled as find_unmodelled
+from swarmlab.formats.kubernetes.resources import ALIBABA, node_resources, pod_resources, resized_spec, scored_requests
+from swarmlab.formats.kubernetes.rules import (
+    NODE_LABEL,
+    POD_LABEL,
+    ZONE,
+    NodeTraits,
+    pod_rules,
+    to_label,
+    to_label_name,
+)
 
 #: Maximum length of the name of a service, without a number at its end.
 MAX_NAME = 55

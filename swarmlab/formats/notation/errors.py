@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from difflib import get_close_matches
 
-from swarmlab.notation.terminal import printable
+from swarmlab.formats.notation.terminal import printable
 
 
 class CommandError(Exception):

@@ -9,7 +9,7 @@ from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
-from swarmlab.notation.errors import InvalidInput, UsageError, suggest_names
+from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
 
 V = TypeVar("V")
 E = TypeVar("E", bound=Enum)

@@ -6,9 +6,9 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import known_fields, labels, parse_bool, pick_word, words_of
-from swarmlab.notation.paths import absolute_path, working_directory
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import known_fields, labels, parse_bool, pick_word, words_of
+from swarmlab.formats.notation.paths import absolute_path, working_directory
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import known_fields, pick_word, words_of
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import known_fields, pick_word, words_of
 
 _SHORT = re.compile(r"(?:(?:(?P<ip>.*):)?(?P<outside>[0-9-]*):)?(?P<inside>[0-9-]+)(?:/(?P<protocol>\w+))?")
 _LONG_KEYS = ("target", "published", "protocol", "mode", "name")

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.notation.errors import UsageError, quote, suggest_names
-from swarmlab.notation.key_values import known_fields
+from swarmlab.formats.notation.errors import UsageError, quote, suggest_names
+from swarmlab.formats.notation.key_values import known_fields
 
 _KEYS = ("source", "src", "target", "uid", "gid", "mode")
 #: File of a secret or config without further settings.

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import known_fields, labels, split_words, unique
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import known_fields, labels, split_words, unique
 
 
 def mode_field(mode: api.Mode, replicas: int | None, max_concurrent: int | None) -> dict[str, Any]:

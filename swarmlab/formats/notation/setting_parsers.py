@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from swarmlab.notation.numbers import count, cpus, integer, memory, ratio, span
+from swarmlab.formats.notation.numbers import count, cpus, integer, memory, ratio, span
 from swarmlab.settings import SettingType
 
 #: {type: parser of a value}; others are texts.

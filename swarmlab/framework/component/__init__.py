@@ -8,7 +8,7 @@ Gives: effects, in order.
 Never: waits, opens, sends, or reads a clock.
 """
 
-from swarmlab.component.component import (
+from swarmlab.framework.component.component import (
     CancelTimer,
     Component,
     Disconnected,
@@ -23,7 +23,7 @@ from swarmlab.component.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.component.runner import (
+from swarmlab.framework.component.runner import (
     DELAY_TIMER,
     RETRY_TIMER,
     ComponentRunner,

@@ -10,7 +10,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from swarmlab import api
 from swarmlab.api.value import Instant
-from swarmlab.component.component import (
+from swarmlab.framework.component.component import (
     CancelTimer,
     Component,
     Effect,

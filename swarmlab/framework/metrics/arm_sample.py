@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
 from swarmlab import api
-from swarmlab.metrics.catalogue import short_cluster_id
-from swarmlab.metrics.registry import Labels
+from swarmlab.framework.metrics.catalogue import short_cluster_id
+from swarmlab.framework.metrics.registry import Labels
 
 #: Value of the label `run` for a live cluster.
 LIVE = "live"

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
-from swarmlab.metrics.catalogue import CATALOGUE, Series
-from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
+from swarmlab.framework.metrics.catalogue import CATALOGUE, Series
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
 
 
 class MetricSample(NamedTuple):

@@ -5,7 +5,7 @@ from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from swarmlab import api
-from swarmlab.metrics.catalogue import CATALOGUE, Series
+from swarmlab.framework.metrics.catalogue import CATALOGUE, Series
 
 #: Label values of a series, in the order of its labels.
 Labels = tuple[str, ...]

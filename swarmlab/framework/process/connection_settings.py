@@ -6,7 +6,7 @@ import socket
 import ssl
 import tempfile
 
-from swarmlab.process.system_calls import memfd_create
+from swarmlab.framework.process.system_calls import memfd_create
 
 
 def enable_keepalive(

@@ -4,9 +4,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from swarmlab.process import message_socket
-from swarmlab.process.message_socket import MessageSocket, time_limit
-from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process import message_socket
+from swarmlab.framework.process.message_socket import MessageSocket, time_limit
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
 
 
 class FunctionProcess:

@@ -8,8 +8,8 @@ from contextlib import aclosing, suppress
 from typing import NamedTuple, NoReturn, Self
 
 from swarmlab import api
-from swarmlab.process.message_socket import LENGTH, OversizedMessage, encode_message
-from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process.message_socket import LENGTH, OversizedMessage, encode_message
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
 
 #: Most bytes of a message in `exchange_messages`: code of a strategy must not fill the memory of the manager.
 LARGEST_MESSAGE = 1 << 24

@@ -7,8 +7,8 @@ Gives: immutable `Snapshot`s, `BecameLeader` and `Committed` for components, a `
 Never: writes a file, waits, or lets an object be changed in place.
 """
 
-from swarmlab.store.codec import apply_entry, decode_chunks, decode_snapshot, encode_chunks, encode_snapshot
-from swarmlab.store.find import (
+from swarmlab.framework.store.codec import apply_entry, decode_chunks, decode_snapshot, encode_chunks, encode_snapshot
+from swarmlab.framework.store.find import (
     AttachesVolume,
     By,
     ByCustom,
@@ -31,8 +31,8 @@ from swarmlab.store.find import (
     ReferencesNetwork,
     ReferencesSecret,
 )
-from swarmlab.store.snapshot import EMPTY, Snapshot
-from swarmlab.store.store import (
+from swarmlab.framework.store.snapshot import EMPTY, Snapshot
+from swarmlab.framework.store.store import (
     BecameLeader,
     CommitSubscription,
     Committed,
@@ -42,7 +42,7 @@ from swarmlab.store.store import (
     Proposer,
     Store,
 )
-from swarmlab.store.transaction import Applied, apply, apply_changes, diff_snapshots
+from swarmlab.framework.store.transaction import Applied, apply, apply_changes, diff_snapshots
 
 __all__ = [
     "EMPTY",

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.store.snapshot import EMPTY, Snapshot
-from swarmlab.store.transaction import apply_changes
+from swarmlab.framework.store.snapshot import EMPTY, Snapshot
+from swarmlab.framework.store.transaction import apply_changes
 
 #: Schema number of the encoding, and that of bytes with an overlay of swarmlab's own nodes, which version 0.3 would
 #: turn into a network of one machine. Bytes with another number are rejected.

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Generic, TypeVar, cast
 
 from swarmlab import api
-from swarmlab.store.find import FITS, By, ByName, ByNode, ByService, BySlot, matcher
-from swarmlab.store.persistent_map import PersistentMap
+from swarmlab.framework.store.find import FITS, By, ByName, ByNode, ByService, BySlot, matcher
+from swarmlab.framework.store.persistent_map import PersistentMap
 
 T = TypeVar("T", bound=api.StoreObject)
 

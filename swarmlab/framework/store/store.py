@@ -9,10 +9,10 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Event
-from swarmlab.store.codec import apply_entry, encode_change, encode_entry
-from swarmlab.store.snapshot import EMPTY, Snapshot
-from swarmlab.store.transaction import apply, apply_changes, diff_snapshots
+from swarmlab.framework.component import Event
+from swarmlab.framework.store.codec import apply_entry, encode_change, encode_entry
+from swarmlab.framework.store.snapshot import EMPTY, Snapshot
+from swarmlab.framework.store.transaction import apply, apply_changes, diff_snapshots
 
 
 class Entry:

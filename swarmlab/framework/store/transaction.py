@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.store.persistent_map import PersistentMap
-from swarmlab.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
-from swarmlab.store.snapshot import IndexUpdate, ObjectTable, Snapshot
+from swarmlab.framework.store.persistent_map import PersistentMap
+from swarmlab.framework.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
+from swarmlab.framework.store.snapshot import IndexUpdate, ObjectTable, Snapshot
 
 _REMOVED = api.ChangeKind.REMOVED
 #: A commit is large if it creates at least one object for this many existing ones.

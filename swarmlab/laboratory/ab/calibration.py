@@ -12,13 +12,13 @@ from statistics import fmean
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.experiment.ab.comparison import BETTER, SAME, WORSE, MetricChange
-from swarmlab.experiment.ab.trial import Trial, TrialPlan
-from swarmlab.experiment.backends import Backend, JobResult, RunJob
-from swarmlab.experiment.measures import measure_of
-from swarmlab.experiment.paired_runs import PairedRuns
-from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
+from swarmlab.framework.component import derived_rng
+from swarmlab.laboratory.ab.comparison import BETTER, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan
+from swarmlab.laboratory.experiment.backends import Backend, JobResult, RunJob
+from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult
 
 Pair = tuple[RunResult, RunResult]
 #: At four seeds in five, `fcfs` and `easy` give the same waits here. Over all seeds, those of `fcfs` are three times as

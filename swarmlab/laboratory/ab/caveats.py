@@ -8,11 +8,11 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
-from swarmlab.experiment.ab.comparison import SAME, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.summary import describe_change, format_amount
-from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices, metric_info
-from swarmlab.experiment.runs import JobClassResult, RunResult
-from swarmlab.manager.move_obstacles import MoveObstacles
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.laboratory.ab.comparison import SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.summary import describe_change, format_amount
+from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices, metric_info
+from swarmlab.laboratory.experiment.runs import JobClassResult, RunResult
 
 #: Results of (baseline, candidate) for each seed.
 RunPairs: TypeAlias = Sequence[tuple[RunResult, RunResult]]

@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType
 
-from swarmlab.experiment.runs import Run
+from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import GROUP, is_file, load_installed, queue_specs, split_spec
 

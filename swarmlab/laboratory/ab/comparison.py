@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.ab.intervals import (
+from swarmlab.laboratory.ab.intervals import (
     Interval,
     change_interval,
     count_rare,
@@ -18,7 +18,7 @@ from swarmlab.experiment.ab.intervals import (
     intervals,
     unseen_range,
 )
-from swarmlab.experiment.measures import (
+from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
     JUDGED_BESIDE_PURPOSES,
     JUDGED_WITH_JOBS,

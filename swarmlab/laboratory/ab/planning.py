@@ -6,22 +6,22 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.comparison import (
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.control_plane.virtual.simulation import find_settings
+from swarmlab.laboratory.ab.comparison import (
     ComparisonRules,
     parse_gate,
 )
-from swarmlab.experiment.ab.trial import TrialPlan
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.move_settings import can_move, refuse_unused_settings
-from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, Arm, CandidateLimits, Run, name_arms
-from swarmlab.experiment.simulate import open_host
-from swarmlab.manager.move_obstacles import SETTING_PREFIX
-from swarmlab.manager.simulation import find_settings
+from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
+from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, Arm, CandidateLimits, Run, name_arms
+from swarmlab.laboratory.experiment.simulate import open_host
+from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.sources import as_pool, is_recorded, open_machines, window_length
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.hook_implementations import is_site_model
 from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
-from swarmlab.traces.machines import SLURM_SITE
-from swarmlab.traces.sources import as_pool, is_recorded, open_machines, window_length
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"

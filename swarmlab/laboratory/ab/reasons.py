@@ -8,10 +8,10 @@ from itertools import repeat
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, natural_sort_key
-from swarmlab.experiment.ab.comparison import BETTER, WORSE, Comparison
-from swarmlab.experiment.ab.summary import join_texts
-from swarmlab.experiment.reason_recorder import RecordedPlacement, read_placements
-from swarmlab.experiment.runs import Arm, RunReasons, RunResult, WaitCause
+from swarmlab.laboratory.ab.comparison import BETTER, WORSE, Comparison
+from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
+from swarmlab.laboratory.experiment.runs import Arm, RunReasons, RunResult, WaitCause
 
 #: Equal placements at most this far apart are the same decision, since any further message shifts the later ones a
 #: little. Shorter waits are not named either.

@@ -9,9 +9,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.ab.summary import format_amount
-from swarmlab.experiment.recorded_waits import measured_jobs
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.ab.summary import format_amount
+from swarmlab.laboratory.experiment.recorded_waits import measured_jobs
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 
 ALL_JOBS = "all jobs"

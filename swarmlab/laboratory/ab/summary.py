@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
-from swarmlab.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2

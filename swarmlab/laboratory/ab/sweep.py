@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.experiment.ab.comparison import MetricChange
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.ab.comparison import MetricChange
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 
 
 class SweepRow(NamedTuple):

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
-from swarmlab.experiment.ab.chance import find_chance
-from swarmlab.experiment.ab.comparison import (
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
+from swarmlab.laboratory.ab.chance import find_chance
+from swarmlab.laboratory.ab.comparison import (
     BETTER,
     INCONCLUSIVE,
     SAME,
@@ -18,9 +19,9 @@ from swarmlab.experiment.ab.comparison import (
     ComparisonRules,
     compare_arms,
 )
-from swarmlab.experiment.ab.intervals import interim_looks
-from swarmlab.experiment.ab.reasons import DifferenceFinder, describe_overload, describe_waits
-from swarmlab.experiment.ab.site_replay import (
+from swarmlab.laboratory.ab.intervals import interim_looks
+from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
+from swarmlab.laboratory.ab.site_replay import (
     LIMITED,
     ReplayGap,
     RunWaits,
@@ -30,15 +31,14 @@ from swarmlab.experiment.ab.site_replay import (
     to_mean_waits,
     to_metric_name,
 )
-from swarmlab.experiment.ab.summary import describe_objection, verdict_sentence
-from swarmlab.experiment.backends import Backend, RunJob
-from swarmlab.experiment.measures import ADVISORY, find_metric
-from swarmlab.experiment.paired_runs import PairedRuns
-from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, is_about_site
-from swarmlab.manager.move_obstacles import MoveObstacles
+from swarmlab.laboratory.ab.summary import describe_objection, verdict_sentence
+from swarmlab.laboratory.experiment.backends import Backend, RunJob
+from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
+from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, is_about_site
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.versions import CodeVersion
+    from swarmlab.laboratory.experiment.versions import CodeVersion
 
 _FAR_OFF = "the replay is far from the log"
 

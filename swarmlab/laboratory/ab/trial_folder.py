@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.experiment.results import RUN_COLUMNS, load, read_rows, save, write_rows
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.results import RUN_COLUMNS, load, read_rows, save, write_rows
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
 

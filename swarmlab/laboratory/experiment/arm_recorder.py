@@ -3,10 +3,10 @@
 from collections.abc import Callable, Mapping
 
 from swarmlab import api
-from swarmlab.manager.meter import NodeLoads
-from swarmlab.manager.meter.latest_usage import LatestUsage
-from swarmlab.manager.simulation import ObservedCluster, SampleTimer
-from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.control_plane.manager.meter import NodeLoads
+from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
+from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTimer
+from swarmlab.framework.metrics.arm_sample import ArmSample
 
 #: Samples of a run: more than a dashboard has columns.
 SAMPLES = 240

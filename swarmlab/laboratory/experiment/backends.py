@@ -19,15 +19,15 @@ from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
-from swarmlab.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
+from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.process.resources import count_processors
-from swarmlab.traces.sources import is_scenario
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
 
-    from swarmlab.experiment.players.player import RunObserver
+    from swarmlab.laboratory.experiment.players.player import RunObserver
 
 A = TypeVar("A")
 R = TypeVar("R")
@@ -176,10 +176,10 @@ def run_job(
     """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
         if job.python:
-            from swarmlab.experiment.versions import simulate_in
+            from swarmlab.laboratory.experiment.versions import simulate_in
 
             return simulate_in(job.python, job.run)
-        from swarmlab.experiment.simulate import simulate
+        from swarmlab.laboratory.experiment.simulate import simulate
 
         return simulate(job.run, watch=observer, progress=progress)
     except (api.InvalidSpec, api.NotFound, api.Unsupported) as error:
@@ -260,7 +260,7 @@ class ProcessPoolBackend(Backend[R]):
     ) -> None:
         self._execute = execute
         for_scenarios = ["swarmlab.sim"] if any(map(is_scenario, workloads)) else []
-        self._processes = ProcessPool(count, ["swarmlab.experiment.simulate", *for_scenarios])
+        self._processes = ProcessPool(count, ["swarmlab.laboratory.experiment.simulate", *for_scenarios])
         self._killed = FailedRun(error=f"the process of the run was killed, possibly because memory ran out{advice}")
 
     def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:

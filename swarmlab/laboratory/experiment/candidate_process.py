@@ -15,13 +15,13 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.edges.plugins.confinement import check_confinement
-from swarmlab.edges.plugins.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
-from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
-from swarmlab.experiment.runs import CandidateLimits
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
+from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
-from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.plugin.hosting.processes.confinement import check_confinement
+from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
+from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
 
 #: Environment variables that a confined process gets.
 CONFINED_ENVIRONMENT = (
@@ -43,7 +43,9 @@ class ForkServer:
 
     def __init__(self, environment: Mapping[str, str], *, reads_catalog: bool) -> None:
         flags = ("--installed",) if reads_catalog else ()
-        program = Program(("-m", "swarmlab.edges.plugins.plugin_fork_server", *flags), environment=environment)
+        program = Program(
+            ("-m", "swarmlab.plugin.hosting.processes.plugin_fork_server", *flags), environment=environment
+        )
         # Each packet is a whole request, so forks of this process can send theirs on the same connection.
         self._process = OwnedProcess(program.start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
 

@@ -9,19 +9,19 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.job_labels import STOPPED
-from swarmlab.manager.mirrored_moves import repeat_settings
-from swarmlab.manager.moves import MOVE_FROM, REBALANCER_STATE
-from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig, UsageFrame
-from swarmlab.manager.recording.history import RecordedHistory
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, reservations
-from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
-from swarmlab.manager.simulated_pods import repeat_pod
-from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
-from swarmlab.metrics.quality import imbalance, percentile
+from swarmlab.control_plane.recording.frames import AnyFrame, PluginHostConfig, UsageFrame
+from swarmlab.control_plane.recording.history import RecordedHistory
+from swarmlab.control_plane.virtual.mirrored_moves import repeat_settings
+from swarmlab.control_plane.virtual.simulated_pods import repeat_pod
+from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, VirtualCluster
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.framework.metrics.quality import imbalance, percentile
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
-from swarmlab.store import Committed, Snapshot
+from swarmlab.scheduling.facts.job_labels import STOPPED
+from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservations
+from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
 
 #: Number of samples of each cluster.
 MOMENTS = 200

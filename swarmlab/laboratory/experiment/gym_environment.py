@@ -16,18 +16,24 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.component.virtual_time import EPOCH
-from swarmlab.experiment.load_series import resources_of
-from swarmlab.experiment.measures import ADVISORY, find_metric, parse_measures
-from swarmlab.experiment.placement_policy import Observation, PlacementPolicy, Scorer, columns_of, save_policy
-from swarmlab.experiment.players.trace_objects import node_of
-from swarmlab.experiment.repacking import empty_view
-from swarmlab.experiment.run_metrics import ESTIMATES, SAMPLE_COUNT, ClusterSample
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate_trace
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.load_series import resources_of
+from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric, parse_measures
+from swarmlab.laboratory.experiment.placement_policy import (
+    Observation,
+    PlacementPolicy,
+    Scorer,
+    columns_of,
+    save_policy,
+)
+from swarmlab.laboratory.experiment.players.trace_objects import node_of
+from swarmlab.laboratory.experiment.repacking import empty_view
+from swarmlab.laboratory.experiment.run_metrics import ESTIMATES, SAMPLE_COUNT, ClusterSample
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate_trace
+from swarmlab.laboratory.traces.sources import open_machines, open_trace, with_cluster
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
 from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.traces.sources import open_machines, open_trace, with_cluster
 
 
 class SteppedPolicy(PlacementPolicy):

@@ -13,12 +13,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.runs import UserResult
-from swarmlab.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
-from swarmlab.metrics.quality import percentile
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.laboratory.experiment.runs import UserResult
+from swarmlab.laboratory.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.trace import NO_JOB, amounts, factorize
 from swarmlab.plugin import ClusterView, Host, JobPeriod, JobResult, NodePeriod
-from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
 #: First words of the metrics of batch work.
 JOB_METRICS = (

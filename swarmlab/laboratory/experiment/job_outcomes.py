@@ -12,13 +12,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
-from swarmlab.experiment.runs import JobClassResult
-from swarmlab.experiment.size_history import with_work_left
-from swarmlab.manager.task_states import is_live
-from swarmlab.store import Snapshot
-from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.trace import NO_JOB, factorize
+from swarmlab.framework.store import Snapshot
+from swarmlab.laboratory.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
+from swarmlab.laboratory.experiment.runs import JobClassResult
+from swarmlab.laboratory.experiment.size_history import with_work_left
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.trace import NO_JOB, factorize
+from swarmlab.scheduling.facts.task_states import is_live
 
 #: Share of the cluster with which a task counts that reserves nothing.
 _SMALLEST_SHARE = 1e-9

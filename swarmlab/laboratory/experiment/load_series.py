@@ -10,12 +10,12 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
-from swarmlab.manager.scheduler.columns.demand import to_group
-from swarmlab.manager.scheduler.filters import fits_one
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.metrics import quality
+from swarmlab.framework.metrics import quality
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Floats, Group, Host, Ints, NodeTable, split_device_request
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.filters import fits_one
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Samples are computed as soon as their columns have this many values. It limits their memory.
 BLOCK_VALUES = 200_000

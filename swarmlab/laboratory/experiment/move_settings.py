@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.manager.move_obstacles import SETTING_PREFIX
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host
-from swarmlab.traces.sources import is_scenario
 
 
 def can_move(host: Host, settings: Mapping[str, str]) -> bool:
@@ -19,7 +19,7 @@ def can_move(host: Host, settings: Mapping[str, str]) -> bool:
     if not settings:
         return bool(host.registry.proposers)
     # Most runs can save this import.
-    from swarmlab.manager.rebalancer.settings import AUTO, TRIAL, RebalancerSettings, with_settings
+    from swarmlab.scheduling.rebalancer.settings import AUTO, TRIAL, RebalancerSettings, with_settings
 
     parsed = with_settings(RebalancerSettings(), settings)
     proposers = host.registry.find_proposers() if parsed.mode in (AUTO, TRIAL) else host.registry.proposers

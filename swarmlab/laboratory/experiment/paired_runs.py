@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from swarmlab import api
-from swarmlab.experiment.backends import Backend, RunJob, reached_limit
-from swarmlab.experiment.runs import FailedRun, RunResult
+from swarmlab.laboratory.experiment.backends import Backend, RunJob, reached_limit
+from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 
 R = TypeVar("R")
 

@@ -154,7 +154,7 @@ _FILE = '''"""Policy that was trained in the environment `swarmlab/Placement-v0`
 
 import numpy as np
 
-from swarmlab.experiment.placement_policy import TrainedPolicy
+from swarmlab.laboratory.experiment.placement_policy import TrainedPolicy
 
 WEIGHTS = {{{weights}}}
 

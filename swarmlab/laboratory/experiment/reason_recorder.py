@@ -8,13 +8,13 @@ from typing import NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.experiment.runs import RunReasons, WaitCause
-from swarmlab.manager.job_labels import JOB_LABEL
-from swarmlab.manager.moves import MOVE_FROM, is_move
-from swarmlab.manager.simulation import ObservedCluster
-from swarmlab.manager.task_states import is_live
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.runs import RunReasons, WaitCause
 from swarmlab.plugin import JobPeriod
-from swarmlab.store import Committed, Snapshot
+from swarmlab.scheduling.facts.job_labels import JOB_LABEL
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import MOVE_FROM, is_move
 
 #: Placements that are compressed together.
 _BLOCK = 2000

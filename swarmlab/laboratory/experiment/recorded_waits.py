@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from statistics import fmean
 
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 
 MEAN_WAIT_NOTE = "The mean wait is"

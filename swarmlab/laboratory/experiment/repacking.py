@@ -13,13 +13,16 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EPOCH
-from swarmlab.kubernetes.objects import Expression
-from swarmlab.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
-from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.constraint import NODE_LABELS, Constraint, Constraints
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.columns.demand import (
+from swarmlab.formats.kubernetes.objects import Expression
+from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.plugin import Group, Host, Ints
+from swarmlab.plugin.hosting.shortcuts import find_shortcuts, is_stateless
+from swarmlab.scheduling.facts.constraint import NODE_LABELS, Constraint, Constraints
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.columns.demand import (
     Key,
     group_key,
     has_cluster_volumes,
@@ -27,11 +30,8 @@ from swarmlab.manager.scheduler.columns.demand import (
     occupies_node,
     to_group,
 )
-from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Group, Host, Ints
-from swarmlab.plugin.hosting.shortcuts import find_shortcuts, is_stateless
-from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Share of tasks that may stay unplaced, because some have special requirements. Source: the Borg paper, section 5.1.
 MAX_UNPLACED = 0.002

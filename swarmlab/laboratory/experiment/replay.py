@@ -4,10 +4,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd, RoundFrame, SnapshotStart
-from swarmlab.manager.recording.replayer import FrameReplayer, RecordedMoves, ReplayedCommit
-from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
+from swarmlab.control_plane.recording.frames import AnyFrame, Gap, RecordingEnd, RoundFrame, SnapshotStart
+from swarmlab.control_plane.recording.replayer import FrameReplayer, RecordedMoves, ReplayedCommit
 from swarmlab.plugin import Host
+from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 
 #: Name of the shadow scheduler that runs the recorded strategy.
 SAME = "recorded"

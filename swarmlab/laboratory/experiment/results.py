@@ -27,15 +27,15 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
-from swarmlab.manager.move_obstacles import MoveObstacles
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.laboratory.experiment.measures import better_direction
+from swarmlab.laboratory.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
+from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import is_file, split_spec
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
-from swarmlab.traces.csv_cells import unescape_cell, write_csv_rows
-from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
 #: Not "nodes.csv": users keep their cluster under that name, also beside the results of earlier versions.

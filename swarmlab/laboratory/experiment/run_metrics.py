@@ -12,18 +12,18 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
-from swarmlab.experiment.reason_recorder import ReasonRecorder
-from swarmlab.experiment.repacking import PackingEstimate
-from swarmlab.experiment.runs import NodeOverload, Run, RunNode, RunResult
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.simulation import ObservedCluster
-from swarmlab.manager.task_states import is_live
-from swarmlab.metrics.quality import percentile
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
+from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
+from swarmlab.laboratory.experiment.repacking import PackingEstimate
+from swarmlab.laboratory.experiment.runs import NodeOverload, Run, RunNode, RunResult
 from swarmlab.plugin import NOT_SEARCHED, Host, NodePeriod
-from swarmlab.plugin.hosting.job_placer import Units
-from swarmlab.store import Committed, Snapshot
+from swarmlab.plugin.hosting.queues.job_placer import Units
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Number of samples of a run.
 SAMPLE_COUNT = 300
@@ -184,7 +184,7 @@ class RunMetrics:
         self.read_overload: Callable[[], NodeOverload | None] = lambda: None
         self.arm_recorder = None
         if run.samples:
-            from swarmlab.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.
+            from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.
 
             self.arm_recorder = ArmRecorder(cluster, end)
         self._reason_recorder = ReasonRecorder(cluster, run.warmup) if run.reasons else None

@@ -8,8 +8,8 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.move_obstacles import MoveObstacles
-from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
 

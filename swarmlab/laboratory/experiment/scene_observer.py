@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of, format_duration
-from swarmlab.experiment.run_metrics import TaskCounter
-from swarmlab.experiment.runs import Run, RunScene
-from swarmlab.manager.simulation import CommittingCluster, SampleTimer
-from swarmlab.page import Scene, SceneRecorder, strategy_rule
-from swarmlab.page.scene import Saying, SlotChange
-from swarmlab.store import Committed
+from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.run_metrics import TaskCounter
+from swarmlab.laboratory.experiment.runs import Run, RunScene
+from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
+from swarmlab.serving.page.scene import Saying, SlotChange
 
 if TYPE_CHECKING:
     from swarmlab.sim import SimCluster

@@ -15,10 +15,19 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.api.quantities import format_duration, parse_duration
-from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import EPOCH, encode_log_line
-from swarmlab.experiment.candidate_process import open_catalog
-from swarmlab.experiment.job_metrics import (
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX, ObstacleCounter
+from swarmlab.control_plane.virtual.proof_counts import ProofCounter
+from swarmlab.control_plane.virtual.simulation import (
+    CommittingCluster,
+    ObservedCluster,
+    find_settings,
+    load_simulation_host,
+)
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.component.virtual_time import EPOCH, encode_log_line
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.laboratory.experiment.candidate_process import open_catalog
+from swarmlab.laboratory.experiment.job_metrics import (
     JOB_METRICS,
     count_waiting,
     job_metrics,
@@ -27,46 +36,28 @@ from swarmlab.experiment.job_metrics import (
     user_results,
     with_plugin_metrics,
 )
-from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
-from swarmlab.experiment.move_settings import can_move, refuse_unused_settings
-from swarmlab.experiment.players.admission import find_rejected
-from swarmlab.experiment.players.elastic_work import ElasticJobs
-from swarmlab.experiment.players.job_gate import describe_missing
-from swarmlab.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
-from swarmlab.experiment.players.trace_objects import node_of, task_spec
-from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
-from swarmlab.experiment.power.machine_labels import boot_time_of, check_machines, needs_meter
-from swarmlab.experiment.reason_recorder import to_pool_reasons
-from swarmlab.experiment.recorded_waits import recorded_wait_notes
-from swarmlab.experiment.repacking import empty_view
-from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
-from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.manager.move_obstacles import SETTING_PREFIX, ObstacleCounter
-from swarmlab.manager.moves import MOVE_TIMEOUT
-from swarmlab.manager.proof_counts import ProofCounter
-from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings, load_simulation_host
-from swarmlab.manager.task_states import is_live
-from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import Group, Host, NodePeriod, Strategy, with_default_plugins
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.file_import import read_sources
-from swarmlab.plugin.hosting.job_placer import RunFacts
-from swarmlab.plugin.hosting.loading import (
-    Catalog,
-    is_file,
-    queue_specs,
-    split_spec,
-    to_plugin_name,
-    with_offers,
-)
-from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
-from swarmlab.traces.cluster_fit import describe_missing_load, fit_to_machines
-from swarmlab.traces.elastic_jobs import find_elastic_jobs
-from swarmlab.traces.job_shapes import shape_for_machines
-from swarmlab.traces.log_beginning import earlier_period
-from swarmlab.traces.machines import SLURM_SITE
-from swarmlab.traces.sources import as_pool, is_scenario, open_trace, with_cluster
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
+from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
+from swarmlab.laboratory.experiment.players.admission import find_rejected
+from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
+from swarmlab.laboratory.experiment.players.job_gate import describe_missing
+from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
+from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
+from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, check_machines, needs_meter
+from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
+from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
+from swarmlab.laboratory.experiment.repacking import empty_view
+from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
+from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine
+from swarmlab.laboratory.traces.cluster_fit import describe_missing_load, fit_to_machines
+from swarmlab.laboratory.traces.elastic_jobs import find_elastic_jobs
+from swarmlab.laboratory.traces.job_shapes import shape_for_machines
+from swarmlab.laboratory.traces.log_beginning import earlier_period
+from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
+from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     ONLY_FOR_QUEUES,
     SkippedRows,
@@ -75,10 +66,24 @@ from swarmlab.traces.trace import (
     is_service,
     report_notes,
 )
-from swarmlab.traces.usage_curves import NO_CURVE
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE
+from swarmlab.plugin import Group, Host, NodePeriod, Strategy, with_default_plugins
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.file_import import read_sources
+from swarmlab.plugin.hosting.loading import (
+    Catalog,
+    is_file,
+    queue_specs,
+    split_spec,
+    to_plugin_name,
+    with_offers,
+)
+from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import MOVE_TIMEOUT
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.scene_observer import SceneObserver
+    from swarmlab.laboratory.experiment.scene_observer import SceneObserver
     from swarmlab.sim import ScenarioResult
 
 
@@ -232,7 +237,10 @@ def simulate_trace(
     run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
     unmodelled: Sequence[str] = ()
     if trace.jobs and trace.machines and SLURM_SITE in trace.machines[0].labels:
-        from swarmlab.traces.slurm_site import bind_to_site, list_unmodelled  # Most runs can save this import.
+        from swarmlab.laboratory.traces.slurm_site import (  # Most runs can save this import.
+            bind_to_site,
+            list_unmodelled,
+        )
 
         trace, notes = bind_to_site(trace, notes)
         unmodelled = list_unmodelled(trace.machines)
@@ -332,7 +340,7 @@ def _list_plugin_notes(host: Host) -> tuple[str, ...]:
 
 
 def _scene_observer(run: Run, *, of_scenario: bool) -> "SceneObserver":
-    from swarmlab.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+    from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
 
     return SceneObserver(run, of_scenario=of_scenario)
 

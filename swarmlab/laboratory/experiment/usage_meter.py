@@ -12,18 +12,18 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.players.trace_player import TracePlayer, task_number
-from swarmlab.experiment.runs import NodeOverload
-from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.manager.scheduler.columns.demand import occupies_node
-from swarmlab.manager.task_states import is_live
-from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
+from swarmlab.laboratory.experiment.runs import NodeOverload
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.trace import is_global
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
 from swarmlab.plugin import Floats
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
-from swarmlab.store import Committed, Snapshot
-from swarmlab.traces import Trace
-from swarmlab.traces.trace import is_global
-from swarmlab.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
 #: Curves with longer steps are not the samples of a collector, and are sampled each minute.
 _LONGEST_STEP = 5 * api.MINUTE

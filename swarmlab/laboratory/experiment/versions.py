@@ -24,9 +24,9 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
+from swarmlab.framework.process.function_process import FunctionProcess
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.loading import GROUP, is_file, split_spec
-from swarmlab.process.function_process import FunctionProcess
 
 #: Program that the other version's interpreter runs.
 _PROGRAM = Path(__file__).with_name("version_process.py")

@@ -9,7 +9,7 @@ from html import escape
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.experiment.reports.chart import FAINT, INK, Chart, ChartAxis, ChartGrid, ChartMark
+from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, ChartGrid, ChartMark
 
 #: Units of an inch, of the width of a character, and of the height of a line of text.
 _INCH, _LETTER, _LINE = 100, 6.6, 16

@@ -8,7 +8,7 @@ from html import escape
 from pathlib import Path
 from typing import NamedTuple
 
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobPeriod, JobResult
 
 #: A chart has the periods that begin first. A page with two such runs takes about 10 MB.

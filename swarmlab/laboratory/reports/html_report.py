@@ -5,15 +5,16 @@ from html import escape
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from swarmlab.experiment.ab.comparison import Comparison, MetricChange
-from swarmlab.experiment.ab.summary import summary_lines
-from swarmlab.experiment.ab.sweep import SweepReport
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports import run_charts
-from swarmlab.experiment.reports.chart import ChartGrid
-from swarmlab.experiment.reports.chart_svg import to_svg
-from swarmlab.experiment.reports.gantt import gantt_html
-from swarmlab.experiment.reports.report_text import (
+from swarmlab.laboratory.ab.comparison import Comparison, MetricChange
+from swarmlab.laboratory.ab.summary import summary_lines
+from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports import run_charts
+from swarmlab.laboratory.reports.chart import ChartGrid
+from swarmlab.laboratory.reports.chart_svg import to_svg
+from swarmlab.laboratory.reports.gantt import gantt_html
+from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     describe_arm,
     describe_conditions,
@@ -25,10 +26,9 @@ from swarmlab.experiment.reports.report_text import (
     largest_groups,
     reader_notes,
 )
-from swarmlab.experiment.runs import RunResult
 
 if TYPE_CHECKING:
-    from swarmlab.page import Scene
+    from swarmlab.serving.page import Scene
 
 #: Number of arms with a Gantt chart.
 _MOST_CHARTS = 4
@@ -195,7 +195,7 @@ def _picture(scene: "Scene | str") -> str:
     """Return the page of the scene, in a frame that keeps its style and script apart from the report."""
     if isinstance(scene, str):
         return f"<p class=note>There is no picture of a run: {escape(scene)}.</p>" if scene else ""
-    from swarmlab.page import page_html  # Reports of jobs can save this import.
+    from swarmlab.serving.page import page_html  # Reports of jobs can save this import.
 
     # In single quotes, since the scene is full of double ones.
     document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")

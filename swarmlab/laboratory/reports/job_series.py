@@ -6,12 +6,12 @@ import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from swarmlab.experiment.recorded_waits import measured_jobs, recorded_waits
-from swarmlab.experiment.runs import RunResult
-from swarmlab.metrics.arm_sample import ArmLabels, ArmSample
-from swarmlab.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
-from swarmlab.metrics.quality import percentile
-from swarmlab.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.framework.metrics.arm_sample import ArmLabels, ArmSample
+from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
+from swarmlab.laboratory.experiment.runs import RunResult
 
 
 def with_job_measures(samples: Mapping[float, ArmSample], result: RunResult, start: float) -> dict[float, ArmSample]:

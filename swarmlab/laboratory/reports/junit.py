@@ -3,10 +3,10 @@
 import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.site_replay import to_metric_name
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports.report_text import (
+from swarmlab.laboratory.ab.comparison import INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.site_replay import to_metric_name
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.report_text import (
     comparison_heading,
     describe_conditions,
     format_interval,

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.summary import summary_lines
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports.report_text import (
+from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.summary import summary_lines
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     describe_arm,
     describe_conditions,

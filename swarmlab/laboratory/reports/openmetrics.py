@@ -7,19 +7,19 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.site_replay import to_metric_name
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.job_metrics import JOB_METRICS
-from swarmlab.experiment.measures import ADVISORY, describe_metric, metric_info
-from swarmlab.experiment.reports.report_text import (
+from swarmlab.framework.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
+from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.site_replay import to_metric_name
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
+from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.report_text import (
     describe_conditions,
     largest_groups,
 )
-from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
-from swarmlab.experiment.runs import RunResult
-from swarmlab.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
-from swarmlab.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_name, with_series
 
 #: {metric without its resource: series of a live cluster}
 _PLACEMENT = {

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 import numpy as np
 
 from swarmlab import api
-from swarmlab.experiment.reports.chart import ARMS, FAINT, INK, ChartGrid
-from swarmlab.experiment.reports.gantt import MOST_PERIODS, gantt_resource, stack_periods
-from swarmlab.experiment.reports.run_charts import time_scale
-from swarmlab.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.chart import ARMS, FAINT, INK, ChartGrid
+from swarmlab.laboratory.reports.gantt import MOST_PERIODS, gantt_resource, stack_periods
+from swarmlab.laboratory.reports.run_charts import time_scale
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, islice
 
 from swarmlab.api.quantities import format_duration
-from swarmlab.experiment.ab.comparison import INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
-from swarmlab.experiment.ab.intervals import interim_looks, needs_normality
-from swarmlab.experiment.ab.site_replay import LIMITED
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.recorded_waits import MEAN_WAIT_NOTE
-from swarmlab.experiment.runs import Arm, is_about_site
-from swarmlab.notation.terminal import printable
-from swarmlab.traces.sources import is_scenario
-from swarmlab.traces.trace import LATE_ARRIVALS, OVERRUNS, SHIFTED_TIMES
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.laboratory.ab.comparison import INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
+from swarmlab.laboratory.ab.site_replay import LIMITED
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
+from swarmlab.laboratory.experiment.runs import Arm, is_about_site
+from swarmlab.laboratory.traces.sources import is_scenario
+from swarmlab.laboratory.traces.trace import LATE_ARRIVALS, OVERRUNS, SHIFTED_TIMES
 
 #: Maximum number of notes in a report.
 NOTES = 5

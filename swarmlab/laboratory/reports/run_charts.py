@@ -10,11 +10,12 @@ from numpy.typing import ArrayLike, NDArray
 
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
-from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.sweep import SweepReport
-from swarmlab.experiment.measures import describe_metric, metric_info
-from swarmlab.experiment.recorded_waits import measured_jobs, recorded_waits
-from swarmlab.experiment.reports.chart import (
+from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.chart import (
     ARMS,
     FAINT,
     INK,
@@ -25,7 +26,6 @@ from swarmlab.experiment.reports.chart import (
     MarkStyle,
     number_axis,
 )
-from swarmlab.experiment.runs import RunResult
 
 VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
 #: Maximum number of metrics with a chart of their own, of named nodes in a heat map, and of steps of a distribution.

@@ -7,13 +7,13 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports.scene_charts import Series, clip, scene_charts
-from swarmlab.experiment.runs import Interrupted, RunResult, RunScene
-from swarmlab.experiment.scene_observer import SceneObserver, check_length
-from swarmlab.experiment.simulate import simulate
-from swarmlab.page import Scene, join_scenes
-from swarmlab.traces.sources import is_scenario
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.runs import Interrupted, RunResult, RunScene
+from swarmlab.laboratory.experiment.scene_observer import SceneObserver, check_length
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.scene_charts import Series, clip, scene_charts
+from swarmlab.laboratory.traces.sources import is_scenario
+from swarmlab.serving.page import Scene, join_scenes
 
 #: As `Run.metrics`, this leaves out the costly metrics. They have no values over time.
 _CHEAP = ("moves",)

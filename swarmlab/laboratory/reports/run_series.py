@@ -8,11 +8,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from swarmlab.component.virtual_time import EPOCH
-from swarmlab.experiment.reports.job_series import wait_metrics, with_job_measures
-from swarmlab.experiment.runs import RunResult
-from swarmlab.metrics.arm_sample import ArmLabels, ArmSample
-from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.framework.metrics.arm_sample import ArmLabels, ArmSample
+from swarmlab.framework.metrics.openmetrics_writer import OpenMetricsWriter
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.job_series import wait_metrics, with_job_measures
 
 #: Start of all simulated runs, in seconds since 1970.
 START = EPOCH / 1e9

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from swarmlab.experiment.measures import describe_metric, metric_info
-from swarmlab.page.scene import SceneChart
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.serving.page.scene import SceneChart
 
 #: Charts of a scene.
 CHARTS = 2

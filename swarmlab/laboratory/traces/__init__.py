@@ -6,6 +6,6 @@ Gives: `Trace`s, and each skipped row with its file, line and reason.
 Never: repairs a row, skips one without a report, or places a task.
 """
 
-from swarmlab.traces.trace import ENDLESS, MachineEvent, TaskKind, Trace, TraceJob, TraceMachine
+from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, TaskKind, Trace, TraceJob, TraceMachine
 
 __all__ = ["ENDLESS", "MachineEvent", "TaskKind", "Trace", "TraceJob", "TraceMachine"]

@@ -14,8 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.distributions import DAY, parse_span
-from swarmlab.traces.trace import ENDLESS, LONGEST
+from swarmlab.laboratory.traces.distributions import DAY, parse_span
+from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST
 
 #: How programs write an empty cell.
 EMPTY = frozenset({"", "null", "none", "nan", "nat", "n/a", "<na>", "unknown", "\\n"})

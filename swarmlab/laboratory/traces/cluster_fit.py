@@ -5,9 +5,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.manager.constraint import Constraints
-from swarmlab.traces.machines import USUAL_LABELS
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     STACK_SERVICES,
     SkippedRows,
@@ -18,6 +17,7 @@ from swarmlab.traces.trace import (
     is_global,
     with_columns,
 )
+from swarmlab.scheduling.facts.constraint import Constraints
 
 _ROLE = "node.role"
 
@@ -27,7 +27,7 @@ def fit_to_machines(trace: Trace, report: SkippedRows) -> Trace:
     if trace.machines and any(kind.rules for kind in trace.kinds):
         trace = _with_global_tasks(_with_manager(trace, report))
     if trace.usage:
-        from swarmlab.traces.usage.checks import check_amounts  # Most runs can save this import.
+        from swarmlab.laboratory.traces.usage.checks import check_amounts  # Most runs can save this import.
 
         check_amounts(trace, report)
     return trace

@@ -12,8 +12,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import NODE_BOUND, is_node_bound
-from swarmlab.manager.constraint import (
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_node_bound
+from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.trace import TaskKind, TraceMachine
+from swarmlab.plugin import Group
+from swarmlab.scheduling.facts.constraint import (
     DRIVERS,
     ENGINE_LABELS,
     NODE_LABELS,
@@ -24,11 +27,8 @@ from swarmlab.manager.constraint import (
     canonical_key,
     node_attribute,
 )
-from swarmlab.manager.scheduler.columns.demand import group_of_service, reservations
-from swarmlab.manager.scheduler.filters import lacks_driver, lacks_platform
-from swarmlab.plugin import Group
-from swarmlab.traces.machines import USUAL_LABELS
-from swarmlab.traces.trace import TaskKind, TraceMachine
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service, reservations
+from swarmlab.scheduling.scheduler.filters import lacks_driver, lacks_platform
 
 #: {label of the machines: function that returns its value for a node; "" if it has none}
 NodeLabels = dict[str, Callable[[api.Node], str]]

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
-from swarmlab.traces.cells import EMPTY, parse_time
-from swarmlab.traces.trace import LISTED_IN_NOTE, TraceJob
+from swarmlab.laboratory.traces.cells import EMPTY, parse_time
+from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, TraceJob
 
 SINGLETON = "singleton"
 DEPENDENCIES_WANTED = "names of jobs, or conditions such as afterok:7:8,after:9+10"

@@ -16,8 +16,8 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDependency, JobDetails
-from swarmlab.traces.cells import EMPTY, parse_lifetime
-from swarmlab.traces.dependencies import (
+from swarmlab.laboratory.traces.cells import EMPTY, parse_lifetime
+from swarmlab.laboratory.traces.dependencies import (
     DEPENDENCIES_WANTED,
     SINGLETON,
     WrittenDependency,
@@ -26,9 +26,9 @@ from swarmlab.traces.dependencies import (
     index_names,
     parse_dependencies,
 )
-from swarmlab.traces.log_times import UNKNOWN, LogTimes
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, ONLY_FOR_QUEUES, ONLY_FOR_SITES, TraceJob
+from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import ENDLESS, ONLY_FOR_QUEUES, ONLY_FOR_SITES, TraceJob
 
 
 def _to_text(cell: str) -> str:

@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.traces.trace import ENDLESS, LONGEST
+from swarmlab.framework.component import derived_rng
+from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST
 
 DAY = api.Duration(24 * api.HOUR)
 _PER = {"s": api.SECOND, "m": api.MINUTE, "h": api.HOUR, "d": DAY}

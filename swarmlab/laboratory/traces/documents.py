@@ -10,8 +10,8 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.traces.text_files import find_dumped_pods, plain_name, read_text
-from swarmlab.traces.trace import SkippedRows
+from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name, read_text
+from swarmlab.laboratory.traces.trace import SkippedRows
 
 _BLANK = re.compile(r"\s*")
 #: Kind of a node, a pod, or a list of them in Kubernetes, in JSON or YAML.

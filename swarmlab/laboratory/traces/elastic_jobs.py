@@ -7,8 +7,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.traces.cells import parse_lifetime
-from swarmlab.traces.distributions import (
+from swarmlab.laboratory.traces.cells import parse_lifetime
+from swarmlab.laboratory.traces.distributions import (
     PortableRandom,
     Setting,
     distribution_parser,
@@ -16,9 +16,9 @@ from swarmlab.traces.distributions import (
     parse_span,
     share,
 )
-from swarmlab.traces.jobs import MOST_TASKS
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, Trace, factorize, job_bounds, with_note
+from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import ENDLESS, Trace, factorize, job_bounds, with_note
 
 SIZE_COLUMNS = ("min_size", "max_size", "resize_cost")
 ELASTIC_SETTINGS = (

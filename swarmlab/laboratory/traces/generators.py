@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.distributions import (
+from swarmlab.laboratory.traces.distributions import (
     PortableRandom,
     RandomLaw,
     Setting,
@@ -21,7 +21,7 @@ from swarmlab.traces.distributions import (
     rate,
     share,
 )
-from swarmlab.traces.trace import ENDLESS, TaskKind, Trace, build_trace, check_time_limit, factorize
+from swarmlab.laboratory.traces.trace import ENDLESS, TaskKind, Trace, build_trace, check_time_limit, factorize
 
 #: Number of tasks if neither `tasks` nor `span` is given.
 TASKS = 10_000

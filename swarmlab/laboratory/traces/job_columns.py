@@ -9,16 +9,16 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime, parse_time
-from swarmlab.traces.column_names import squeeze
-from swarmlab.traces.dependencies import DEPENDENCIES_WANTED, parse_dependencies
-from swarmlab.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
-from swarmlab.traces.elastic_jobs import SIZE_COLUMNS, find_size_objection, read_size_columns
-from swarmlab.traces.jobs import MOST_TASKS
-from swarmlab.traces.log_beginning import mark_earlier_jobs
-from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, NO_JOB, OVERRUNS, TraceJob, factorize
+from swarmlab.laboratory.traces.cells import EMPTY, parse_instant, parse_lifetime, parse_time
+from swarmlab.laboratory.traces.column_names import squeeze
+from swarmlab.laboratory.traces.dependencies import DEPENDENCIES_WANTED, parse_dependencies
+from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
+from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS, find_size_objection, read_size_columns
+from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.log_beginning import mark_earlier_jobs
+from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, OVERRUNS, TraceJob, factorize
 
 JOB_COLUMNS = ("job", "user", "queue", "priority", "requested")
 #: Beginning of the note about jobs with several runs.

@@ -8,8 +8,15 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import JobDependency
-from swarmlab.traces.distributions import PortableRandom, RandomLaw, Setting, count, distribution_parser, parse_positive
-from swarmlab.traces.trace import NO_JOB, Trace, TraceJob, job_bounds, with_columns
+from swarmlab.laboratory.traces.distributions import (
+    PortableRandom,
+    RandomLaw,
+    Setting,
+    count,
+    distribution_parser,
+    parse_positive,
+)
+from swarmlab.laboratory.traces.trace import NO_JOB, Trace, TraceJob, job_bounds, with_columns
 
 _SIZE = Setting("size", distribution_parser(parse_positive), None, "jobs that arrive together: a distribution")
 WORKFLOW_SETTINGS = (

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.jobs import NODES, PROCESSOR, PROCESSORS, split_job
-from swarmlab.traces.trace import Trace, TraceJob, amounts, deduplicate_names, job_bounds, with_columns
+from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.jobs import NODES, PROCESSOR, PROCESSORS, split_job
+from swarmlab.laboratory.traces.trace import Trace, TraceJob, amounts, deduplicate_names, job_bounds, with_columns
 
 #: {resources of a task: number of such tasks}
 Tasks = Mapping[api.Resources, int]

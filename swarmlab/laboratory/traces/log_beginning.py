@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.log_times import UNKNOWN, LogTimes
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, Trace, TraceJob
+from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import ENDLESS, Trace, TraceJob
 
 #: A guess needs so many later jobs, and so many missing numbers among the earlier ones.
 _LEAST_LATER, _LEAST_MISSING = 20, 5

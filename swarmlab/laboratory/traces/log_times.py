@@ -8,8 +8,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import is_endless, parse_instant, parse_time
-from swarmlab.traces.tables import TextTable
+from swarmlab.laboratory.traces.cells import is_endless, parse_instant, parse_time
+from swarmlab.laboratory.traces.tables import TextTable
 
 #: Value of a time that a row does not have.
 UNKNOWN = -1

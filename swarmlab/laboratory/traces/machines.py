@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.traces.distributions import expected_value
-from swarmlab.traces.trace import MachineEvent, TraceMachine
+from swarmlab.laboratory.traces.distributions import expected_value
+from swarmlab.laboratory.traces.trace import MachineEvent, TraceMachine
 
 #: Maximum number of machines.
 MAX_MACHINES = 1_000_000

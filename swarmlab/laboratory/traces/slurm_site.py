@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
-from swarmlab.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
-from swarmlab.traces.formats.slurm_conf_text import expand_hosts
-from swarmlab.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
-from swarmlab.traces.jobs import MOST_TASKS
-from swarmlab.traces.machines import SLURM_SITE
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
+from swarmlab.laboratory.traces.formats.slurm_conf_text import expand_hosts
+from swarmlab.laboratory.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
+from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     ONLY_FOR_SITES,
     TaskKind,

@@ -16,11 +16,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.traces.dependencies import join_jobs
-from swarmlab.traces.distributions import PortableRandom, read_settings, suggest_names
-from swarmlab.traces.generators import GENERATORS
-from swarmlab.traces.machines import parse_machines
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.dependencies import join_jobs
+from swarmlab.laboratory.traces.distributions import PortableRandom, read_settings, suggest_names
+from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.machines import parse_machines
+from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     STACK_SERVICES,
     MachineEvent,
@@ -31,10 +31,10 @@ from swarmlab.traces.trace import (
     merge_reports,
     report_notes,
 )
-from swarmlab.traces.usage_curves import join_curves
+from swarmlab.laboratory.traces.usage_curves import join_curves
 
 if TYPE_CHECKING:
-    from swarmlab.traces.usage.samples import UsageSamples
+    from swarmlab.laboratory.traces.usage.samples import UsageSamples
 
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
@@ -115,7 +115,7 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
 
 def _with_usage(trace: Trace | None, samples: "Sequence[UsageSamples]") -> Trace:
     if samples:
-        from swarmlab.traces.usage.assignment import with_samples
+        from swarmlab.laboratory.traces.usage.assignment import with_samples
 
         return with_samples(trace, samples)
     assert trace is not None, "the first part is a source"
@@ -206,9 +206,9 @@ def is_scenario(workload: str) -> bool:
         return False
     if not path_of(workload):
         return len(_split(workload)) == 1 and "?" not in workload
-    from swarmlab.traces.documents import is_kubernetes, is_stack
-    from swarmlab.traces.formats.detection import START
-    from swarmlab.traces.text_files import read_text
+    from swarmlab.laboratory.traces.documents import is_kubernetes, is_stack
+    from swarmlab.laboratory.traces.formats.detection import START
+    from swarmlab.laboratory.traces.text_files import read_text
 
     return not (path.is_file() and (is_kubernetes(start := read_text(path, START)) or is_stack(start)))
 
@@ -218,7 +218,7 @@ def as_pool(workload: str) -> str:
 
     A log stays as it is if it has the setting `per`, further sources, or steps that need single machines.
     """
-    from swarmlab.traces.formats.detection import locate_trace
+    from swarmlab.laboratory.traces.formats.detection import locate_trace
 
     (_, source), *rest = _split(workload)
     if any(joint == "+" or piece.partition(":")[0] in _STEPS_WITH_NODES for joint, piece in rest):
@@ -291,17 +291,17 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
     path = path_of(text)
     word, _, rest = text.partition(":")
     if word == SWARM:
-        from swarmlab.traces.formats.docker_swarm import read_swarm
+        from swarmlab.laboratory.traces.formats.docker_swarm import read_swarm
 
         return read_swarm(rest)
     if word in GENERATORS and not path:
         generator = GENERATORS[word]
         return generator.make(read_settings(rest, generator.settings, word), _derive_rng(seed, place, word))
-    from swarmlab.traces.formats.detection import USAGE, read_file, read_format_settings
+    from swarmlab.laboratory.traces.formats.detection import USAGE, read_file, read_format_settings
 
     name, path, settings = _locate(text)
     if name == USAGE:
-        from swarmlab.traces.formats.usage_format import read_usage_files
+        from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 
         return read_usage_files(path, read_format_settings(path, name, settings))
     return read_file(path, name, settings, _derive_rng(seed, place, name))
@@ -309,7 +309,7 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
 
 def _locate(text: str) -> tuple[str, Path, str]:
     """Return the format, the path and the settings of a source that is a file or folder."""
-    from swarmlab.traces.formats.detection import FORMATS, GENERAL, USAGE, locate_trace
+    from swarmlab.laboratory.traces.formats.detection import FORMATS, GENERAL, USAGE, locate_trace
 
     path = path_of(text)
     word, sign, rest = text.partition(":")
@@ -333,7 +333,7 @@ def _locate(text: str) -> tuple[str, Path, str]:
 
 
 def _transform(trace: Trace, text: str, seed: int, place: int) -> Trace:
-    from swarmlab.traces.transforms import STEPS
+    from swarmlab.laboratory.traces.transforms import STEPS
 
     word, _, rest = text.partition(":")
     if word not in STEPS:

@@ -8,8 +8,8 @@ from msgspec import field
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.trace import ENDLESS, Trace, amounts
-from swarmlab.traces.usage_curves import NO_CURVE, UNCHANGED, diff_by_group, sum_by_group, to_changes
+from swarmlab.laboratory.traces.trace import ENDLESS, Trace, amounts
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, diff_by_group, sum_by_group, to_changes
 
 #: Number of task kinds in a summary.
 KINDS = 10

@@ -17,11 +17,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, CellError, parse_seconds
-from swarmlab.traces.column_names import NO_SETTINGS, TableSettings, squeeze
-from swarmlab.traces.csv_cells import unescape_cell
-from swarmlab.traces.text_files import open_lines, read_text
-from swarmlab.traces.trace import MOST_LOST, SkippedRows
+from swarmlab.laboratory.traces.cells import EMPTY, CellError, parse_seconds
+from swarmlab.laboratory.traces.column_names import NO_SETTINGS, TableSettings, squeeze
+from swarmlab.laboratory.traces.csv_cells import unescape_cell
+from swarmlab.laboratory.traces.text_files import open_lines, read_text
+from swarmlab.laboratory.traces.trace import MOST_LOST, SkippedRows
 
 #: Number of rows that are searched for the header. There may be a title above it.
 TOP = 10

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import (
+from swarmlab.laboratory.traces.cells import (
     CellError,
     is_endless,
     parse_cpu,
@@ -18,9 +18,9 @@ from swarmlab.traces.cells import (
     parse_lifetime,
     parse_size,
 )
-from swarmlab.traces.distributions import expected_value
-from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.job_columns import (
+from swarmlab.laboratory.traces.distributions import expected_value
+from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.job_columns import (
     check_guessed_columns,
     check_request_unit,
     cut_at_requests,
@@ -28,8 +28,8 @@ from swarmlab.traces.job_columns import (
     has_jobs,
     read_jobs,
 )
-from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
-from swarmlab.traces.log_times import (
+from swarmlab.laboratory.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
+from swarmlab.laboratory.traces.log_times import (
     UNKNOWN,
     LogTimes,
     arrives_at_start,
@@ -37,8 +37,8 @@ from swarmlab.traces.log_times import (
     leave_out_unstarted,
     read_log_times,
 )
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LATE_ARRIVALS,
     NO_JOB,
@@ -51,7 +51,7 @@ from swarmlab.traces.trace import (
     deduplicate_names,
     factorize,
 )
-from swarmlab.traces.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 SIZES = ("cpus", "memory", "generic")
 #: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.api.quantities import format_duration
-from swarmlab.traces.usage_curves import NO_CURVE, UsageCurves
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UsageCurves
 
 #: Labels of a service whose only replica may move.
 MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}

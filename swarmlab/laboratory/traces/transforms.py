@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.dependencies import join_jobs
-from swarmlab.traces.distributions import (
+from swarmlab.laboratory.traces.dependencies import join_jobs
+from swarmlab.laboratory.traces.distributions import (
     DAY,
     PortableRandom,
     RandomLaw,
@@ -25,10 +25,10 @@ from swarmlab.traces.distributions import (
     parse_span,
     share,
 )
-from swarmlab.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
-from swarmlab.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
-from swarmlab.traces.machines import parse_machines
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
+from swarmlab.laboratory.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
+from swarmlab.laboratory.traces.machines import parse_machines
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
     MOVABLE,
@@ -45,7 +45,7 @@ from swarmlab.traces.trace import (
     with_later_start,
     with_note,
 )
-from swarmlab.traces.usage_generator import USAGE_SETTINGS, generate_usage
+from swarmlab.laboratory.traces.usage_generator import USAGE_SETTINGS, generate_usage
 
 Settings = Mapping[str, Any]
 #: Beginning of the names that the step `services` gives, and their labels.

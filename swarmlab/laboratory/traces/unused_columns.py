@@ -4,9 +4,9 @@ import re
 from itertools import compress
 from typing import NamedTuple
 
-from swarmlab.traces.cells import EMPTY
-from swarmlab.traces.column_names import squeeze
-from swarmlab.traces.tables import TextTable
+from swarmlab.laboratory.traces.cells import EMPTY
+from swarmlab.laboratory.traces.column_names import squeeze
+from swarmlab.laboratory.traces.tables import TextTable
 
 
 class IgnoredSetting(NamedTuple):

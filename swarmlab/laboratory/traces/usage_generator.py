@@ -7,7 +7,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.traces.distributions import (
+from swarmlab.laboratory.traces.distributions import (
     DAY,
     PortableRandom,
     Setting,
@@ -16,8 +16,8 @@ from swarmlab.traces.distributions import (
     parse_positive_duration,
     parse_span,
 )
-from swarmlab.traces.trace import ENDLESS, UNIT_ADVICE, Trace, check_time_limit, with_note
-from swarmlab.traces.usage_curves import UNCHANGED, build_curves
+from swarmlab.laboratory.traces.trace import ENDLESS, UNIT_ADVICE, Trace, check_time_limit, with_note
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED, build_curves
 
 #: Most rows. Their columns take about 2 GB while they are computed.
 MOST_ROWS = 20_000_000

@@ -7,7 +7,7 @@ Gives: `Daemon`, an async context; the runtimes on which workers run tasks.
 Never: makes a decision of a manager's or a worker's component, or stops a task because the node's role changes.
 """
 
-from swarmlab.daemon.config import DaemonConfig
-from swarmlab.daemon.daemon import Daemon
+from swarmlab.own_cluster.daemon.config import DaemonConfig
+from swarmlab.own_cluster.daemon.daemon import Daemon
 
 __all__ = ["Daemon", "DaemonConfig"]

@@ -6,11 +6,18 @@ from collections.abc import Awaitable, Callable
 from typing import Self
 
 from swarmlab import api
-from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalRequested, RenewalScheduler, Renewed
-from swarmlab.component import CancelTimer, Event, Record, SetTimer, TimerFired
-from swarmlab.daemon.process_context import ProcessContext
+from swarmlab.control_plane.ca.renewal import (
+    NodeReceived,
+    Renew,
+    RenewalFailed,
+    RenewalRequested,
+    RenewalScheduler,
+    Renewed,
+)
 from swarmlab.edges.loop_driver import LoopTimers, cancel_and_wait
 from swarmlab.edges.tls.credentials import Credentials
+from swarmlab.framework.component import CancelTimer, Event, Record, SetTimer, TimerFired
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
 
 
 class CertificateRenewer:

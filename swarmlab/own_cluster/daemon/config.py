@@ -5,9 +5,9 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.docker_api.process import DockerTcpConfig
 from swarmlab.edges.interface_address import interface_address
 from swarmlab.edges.network_address import LOOPBACK, MANAGER_PORT, Address, parse_address
+from swarmlab.own_cluster.docker_api.process import DockerTcpConfig
 from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 
 #: Address on which managers listen, as in Docker.

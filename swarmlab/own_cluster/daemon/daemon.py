@@ -12,40 +12,40 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.validation import check_cluster_spec
-from swarmlab.daemon import local_services
-from swarmlab.daemon.config import DaemonConfig, resolve_addresses
-from swarmlab.daemon.executors import ExecutorFactory, choose_executor
-from swarmlab.daemon.local_services import LocalServices, NodeRequests
-from swarmlab.daemon.manager_runner import ManagerRunner
-from swarmlab.daemon.monitoring import advertised_address, member_checks, member_metrics, member_targets
-from swarmlab.daemon.new_swarm import first_member_start, standalone_start
-from swarmlab.daemon.node_parts import NodeParts
-from swarmlab.daemon.overlay_runner import OverlayRunner
-from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext
-from swarmlab.daemon.recovery import change_settings
-from swarmlab.daemon.relay_runner import RelayRunner, node_relay
-from swarmlab.daemon.state_directory import SOCKET, StateDirectory
-from swarmlab.daemon.stored_member import StoredMember
-from swarmlab.daemon.swarm_member import SwarmMember
-from swarmlab.docker_api.process import GatewayProcess
+from swarmlab.control_plane.node import MemberStart, NodeLifecycle, NodeRecord
+from swarmlab.control_plane.node.node_lifecycle import LOCKED
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.grpc.socket_server import SocketServer
-from swarmlab.edges.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.network_address import Address, parse_address
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.restart_heartbeats import start_heartbeats
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.node import MemberStart, NodeLifecycle, NodeRecord
-from swarmlab.node.node_lifecycle import LOCKED
-from swarmlab.node.own_policy import OwnPolicy
-from swarmlab.page import PageSource
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import EMPTY, Snapshot
+from swarmlab.own_cluster.daemon import local_services
+from swarmlab.own_cluster.daemon.config import DaemonConfig, resolve_addresses
+from swarmlab.own_cluster.daemon.executors import ExecutorFactory, choose_executor
+from swarmlab.own_cluster.daemon.local_services import LocalServices, NodeRequests
+from swarmlab.own_cluster.daemon.manager_runner import ManagerRunner
+from swarmlab.own_cluster.daemon.monitoring import advertised_address, member_checks, member_metrics, member_targets
+from swarmlab.own_cluster.daemon.new_swarm import first_member_start, standalone_start
+from swarmlab.own_cluster.daemon.node_parts import NodeParts
+from swarmlab.own_cluster.daemon.overlay_runner import OverlayRunner
+from swarmlab.own_cluster.daemon.process_context import EMBEDDED_GRACE, ProcessContext
+from swarmlab.own_cluster.daemon.recovery import change_settings
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner, node_relay
+from swarmlab.own_cluster.daemon.state_directory import SOCKET, StateDirectory
+from swarmlab.own_cluster.daemon.stored_member import StoredMember
+from swarmlab.own_cluster.daemon.swarm_member import SwarmMember
+from swarmlab.own_cluster.docker_api.process import GatewayProcess
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.serving.monitoring import metrics_server
+from swarmlab.serving.page import PageSource
 from swarmlab.serving.page_source import page_source
-from swarmlab.store import EMPTY, Snapshot
 
 #: Back-off after a failed start of the stored member: first and longest delay; each is twice the last.
 RETRY_FIRST_SECONDS, RETRY_LONGEST_SECONDS = 0.5, 30.0

@@ -13,17 +13,17 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from swarmlab import api
-from swarmlab.agent.exec import Configure, Described, LogOptions, TaskLogLine
-from swarmlab.component import Event, derived_rng
+from swarmlab.control_plane.agent.exec import Configure, Described, LogOptions, TaskLogLine
 from swarmlab.edges.disk import make_directory
-from swarmlab.executors.controller_driver import ControllerDriver, TaskPorts
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.usage_counters import ReadCounters, read_container_counters, read_process_counters
-from swarmlab.overlay.host import find_obstacle
-from swarmlab.process.system_calls import has_pidfd
+from swarmlab.framework.component import Event, derived_rng
+from swarmlab.framework.process.system_calls import has_pidfd
+from swarmlab.own_cluster.executors.controller_driver import ControllerDriver, TaskPorts
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.usage_counters import ReadCounters, read_container_counters, read_process_counters
+from swarmlab.own_cluster.overlay.host import find_obstacle
 
 if TYPE_CHECKING:
-    from swarmlab.executors.docker.networks import TaskOverlays
+    from swarmlab.own_cluster.executors.docker.networks import TaskOverlays
 
 #: Names of the executors.
 EXECUTORS = ("auto", "docker", "process", "sim")
@@ -87,7 +87,7 @@ async def choose_executor(
         set_mark(state_dir, CONTAINERS, exists=False)
         return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus)) if name == "sim" else _PROCESSES
     from swarmlab.edges.docker import EngineAbsentError, check_engine, engine_url
-    from swarmlab.executors.docker import ContainerEngine, DockerExecutor
+    from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
 
     try:
         url = await check_engine()
@@ -139,7 +139,7 @@ class SimTaskRuntime:
     """
 
     def __init__(self, context: RuntimeContext, gpus: int = 0) -> None:
-        from swarmlab.component.virtual_time import ScheduledEvent
+        from swarmlab.framework.component.virtual_time import ScheduledEvent
         from swarmlab.sim import ExecutorModel, SimExecutor
 
         self._hostname = context.facts.hostname
@@ -203,7 +203,7 @@ TaskRuntime = ControllerDriver | SimTaskRuntime
 
 
 def _process(context: RuntimeContext) -> TaskRuntime:
-    from swarmlab.executors.process import ProcessExecutor
+    from swarmlab.own_cluster.executors.process import ProcessExecutor
 
     executor = ProcessExecutor(context.folder / "process", context.facts, context.clock)
     return ControllerDriver(executor, context.post, context.find_task, context.ports)

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Self
 
 from swarmlab import api
-from swarmlab.daemon.process_context import ManagerContext, ProcessContext
 from swarmlab.edges.gossip import GOSSIP_PORT, GossipRelay, engine_addresses, gossip_address
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.store import Committed, Snapshot
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.own_cluster.daemon.process_context import ManagerContext, ProcessContext
 
 
 class GossipRelayRunner:

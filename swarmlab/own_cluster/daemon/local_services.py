@@ -9,8 +9,8 @@ import grpc
 from swarmlab import api
 from swarmlab.api.proto import daemon_pb2
 from swarmlab.api.wire import decode
-from swarmlab.daemon.overlay_runner import OverlayRunner
 from swarmlab.edges.grpc.handlers import Methods, abort, service_handler
+from swarmlab.own_cluster.daemon.overlay_runner import OverlayRunner
 
 T = TypeVar("T")
 

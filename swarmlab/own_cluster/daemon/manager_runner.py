@@ -12,9 +12,20 @@ from typing import Any, NamedTuple
 import grpc
 
 from swarmlab import api
-from swarmlab.daemon.config import DaemonConfig
-from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
-from swarmlab.daemon.repeatable_manager import RepeatableManager
+from swarmlab.control_plane.manager.dispatcher import ManagersChanged, ProcessStalled
+from swarmlab.control_plane.node import (
+    ClusterPeers,
+    LogKeys,
+    Manager,
+    ManagerConfig,
+    Ports,
+    RecoveredState,
+    Replica,
+    ReplicaConfig,
+    ReplicaStatus,
+    raft_metrics,
+)
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.disk import KeyFile, SqliteRaftStorage, open_keys
 from swarmlab.edges.grpc import health
 from swarmlab.edges.grpc.call_router import CallRouter
@@ -28,29 +39,18 @@ from swarmlab.edges.grpc.rate_limit import RateLimiter
 from swarmlab.edges.grpc.remotes import WEIGHT
 from swarmlab.edges.loop_driver import LoopTimers
 from swarmlab.edges.network_address import Address
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.scratch import socket_directory
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.edges.tls.signer import authority_ports
 from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator
-from swarmlab.manager.dispatcher import ManagersChanged, ProcessStalled
-from swarmlab.metrics.registry import MetricRegistry, MetricsSnapshot, merge_snapshots
-from swarmlab.node import (
-    ClusterPeers,
-    LogKeys,
-    Manager,
-    ManagerConfig,
-    Ports,
-    RecoveredState,
-    Replica,
-    ReplicaConfig,
-    ReplicaStatus,
-    raft_metrics,
-)
-from swarmlab.node.own_policy import OwnPolicy
+from swarmlab.framework.metrics.registry import MetricRegistry, MetricsSnapshot, merge_snapshots
+from swarmlab.framework.store import Committed
+from swarmlab.own_cluster.daemon.config import DaemonConfig
+from swarmlab.own_cluster.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
+from swarmlab.own_cluster.daemon.repeatable_manager import RepeatableManager
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.serving.lab_service import LabService, lab_handler
-from swarmlab.store import Committed
 
 #: How long a leader that stops waits for its successor.
 HAND_OVER_SECONDS = 3.0

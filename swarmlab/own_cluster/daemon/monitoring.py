@@ -4,15 +4,15 @@ from collections.abc import Iterable, Mapping
 
 from swarmlab import api
 from swarmlab.api.x509_checks import expiry_of
-from swarmlab.daemon.swarm_member import SwarmMember
-from swarmlab.edges.http import (
+from swarmlab.edges.network_address import Address
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot, merge_snapshots
+from swarmlab.own_cluster.daemon.swarm_member import SwarmMember
+from swarmlab.serving.http import (
     MetricsServer,
     ScrapeTarget,
     cluster_targets,
     with_cluster,
 )
-from swarmlab.edges.network_address import Address
-from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot, merge_snapshots
 
 
 def advertised_address(server: MetricsServer) -> str:

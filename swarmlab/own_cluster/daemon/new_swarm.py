@@ -8,13 +8,20 @@ from swarmlab import api
 from swarmlab.api import defaults
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.api.value import OrderedIds
-from swarmlab.daemon.recovery import issue_credentials
+from swarmlab.control_plane.node import (
+    ClusterBootstrap,
+    MemberStart,
+    NodeRecord,
+    RaftMember,
+    bootstrap_cluster,
+    first_manager_state,
+)
+from swarmlab.control_plane.raft import RaftId
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.x509 import make_root
-from swarmlab.node import ClusterBootstrap, MemberStart, NodeRecord, RaftMember, bootstrap_cluster, first_manager_state
-from swarmlab.raft import RaftId
-from swarmlab.store import EMPTY, ImmediateProposer, ProposalResult, Snapshot, Store
+from swarmlab.framework.store import EMPTY, ImmediateProposer, ProposalResult, Snapshot, Store
+from swarmlab.own_cluster.daemon.recovery import issue_credentials
 
 
 def first_member_start(

@@ -6,22 +6,22 @@ from typing import NamedTuple
 import grpc
 
 from swarmlab.api.nodes import SIMULATED_LABEL
-from swarmlab.daemon.config import DaemonConfig
-from swarmlab.daemon.executors import ExecutorFactory
-from swarmlab.daemon.gossip_relay_runner import gossip_relay
-from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
-from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
-from swarmlab.daemon.relay_runner import RelayRunner
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.swarm_member import SwarmMember
-from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
-from swarmlab.edges.http import METRICS_LABEL
+from swarmlab.control_plane.manager.policy import POLICY_LABEL, to_label
+from swarmlab.control_plane.node import Manager, MemberStart
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.local_terminator import LocalTlsTerminator
-from swarmlab.manager.policy import POLICY_LABEL, to_label
-from swarmlab.node import Manager, MemberStart
-from swarmlab.node.own_policy import OwnPolicy
+from swarmlab.own_cluster.daemon.config import DaemonConfig
+from swarmlab.own_cluster.daemon.executors import ExecutorFactory
+from swarmlab.own_cluster.daemon.gossip_relay_runner import gossip_relay
+from swarmlab.own_cluster.daemon.manager_runner import ManagerMembership, ManagerRunner
+from swarmlab.own_cluster.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
+from swarmlab.own_cluster.daemon.swarm_member import SwarmMember
+from swarmlab.own_cluster.daemon.worker_runner import WorkerMembership, WorkerRunner
 from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.http import METRICS_LABEL
 from swarmlab.serving.lab_service import LabService
 
 #: Name of the socket for SwarmKit's `swarmctl`, beside that of the node.

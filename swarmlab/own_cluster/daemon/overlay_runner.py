@@ -21,9 +21,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.overlay import host
-from swarmlab.overlay.process import OverlayProcess
-from swarmlab.overlay.state import OverlaySite, pool_of
+from swarmlab.own_cluster.overlay import host
+from swarmlab.own_cluster.overlay.process import OverlayProcess
+from swarmlab.own_cluster.overlay.state import OverlaySite, pool_of
 
 #: Seconds between two readings of the machine's routes and MTU.
 _FACTS_SECONDS = 3.0

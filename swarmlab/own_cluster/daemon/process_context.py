@@ -6,11 +6,11 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.agent import CALL_TIMEOUT
+from swarmlab.control_plane.agent import CALL_TIMEOUT
+from swarmlab.control_plane.node import Manager
 from swarmlab.edges.loop_driver import FailureSignal
 from swarmlab.edges.network_address import Address
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.node import Manager
 
 #: Extra time for answers and heartbeats between nodes of one process. They are late only because the process is, and a
 #: node that ends closes its connections. Workers that gave up would connect again, which makes it later still.

@@ -6,14 +6,14 @@ from typing import TypeVar
 from msgspec.structs import fields, replace
 
 from swarmlab import api
-from swarmlab.ca.certificate_records import sign_effect
+from swarmlab.control_plane.ca.certificate_records import sign_effect
+from swarmlab.control_plane.manager.controlapi import update_cluster
+from swarmlab.control_plane.node import RecoveredState
+from swarmlab.control_plane.node.raft_snapshot import single_member_state
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.signer import sign_certificate
 from swarmlab.edges.tls.x509 import make_request
-from swarmlab.manager.controlapi import update_cluster
-from swarmlab.node import RecoveredState
-from swarmlab.node.raft_snapshot import single_member_state
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 V = TypeVar("V", bound=api.Value)
 

@@ -10,13 +10,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig
-from swarmlab.daemon.overlay_runner import OverlayRunner
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc.dispatcher_client import OpenRoutes, SendReport
 from swarmlab.edges.network_address import parse_address
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.relay.process import RelayProcess
+from swarmlab.own_cluster.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig
+from swarmlab.own_cluster.daemon.overlay_runner import OverlayRunner
+from swarmlab.own_cluster.relay.process import RelayProcess
 
 #: How long the relay of a node process outlives it after a kill.
 LINGER_SECONDS = 60.0

@@ -6,8 +6,8 @@ from itertools import repeat
 
 from swarmlab import api
 from swarmlab.api.value import OrderedIds
-from swarmlab.component import Component, derived_rng
-from swarmlab.node import Manager
+from swarmlab.control_plane.node import Manager
+from swarmlab.framework.component import Component, derived_rng
 
 
 class RepeatableManager(Manager):

@@ -7,6 +7,7 @@ from typing import TypeVar
 import msgspec
 
 from swarmlab import api
+from swarmlab.control_plane.node import NodeRecord
 from swarmlab.edges.disk import (
     DirectoryLock,
     KeyFile,
@@ -20,7 +21,6 @@ from swarmlab.edges.disk import (
 from swarmlab.edges.disk.raft_storage import FILE as LOG_FILE
 from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
-from swarmlab.node import NodeRecord
 
 V = TypeVar("V")
 

@@ -6,11 +6,11 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.daemon.state_directory import StateDirectory
+from swarmlab.control_plane.node import RecoveredState
+from swarmlab.control_plane.raft import EntryKind
 from swarmlab.edges.disk import DirectoryLock, SqliteRaftStorage, entry_log, open_keys
-from swarmlab.node import RecoveredState
-from swarmlab.raft import EntryKind
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
 
 
 @contextmanager

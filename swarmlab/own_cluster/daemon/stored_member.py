@@ -6,7 +6,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.daemon.config import (
+from swarmlab.control_plane.node import MemberStart, NodeRecord, RecoveredState
+from swarmlab.edges.network_address import LOOPBACK
+from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
+from swarmlab.own_cluster.daemon.config import (
     DaemonConfig,
     change_addresses,
     check_listen_address,
@@ -14,14 +17,11 @@ from swarmlab.daemon.config import (
     is_free,
     resolve_addresses,
 )
-from swarmlab.daemon.process_context import ProcessContext
-from swarmlab.daemon.recovery import reissue_credentials, view_with_log
-from swarmlab.daemon.state_directory import StateDirectory, addresses_of
-from swarmlab.daemon.stored_logs import open_raft_log
-from swarmlab.daemon.swarm_member import SwarmMember, fetch_unlock_key
-from swarmlab.edges.network_address import LOOPBACK
-from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
-from swarmlab.node import MemberStart, NodeRecord, RecoveredState
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
+from swarmlab.own_cluster.daemon.recovery import reissue_credentials, view_with_log
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory, addresses_of
+from swarmlab.own_cluster.daemon.stored_logs import open_raft_log
+from swarmlab.own_cluster.daemon.swarm_member import SwarmMember, fetch_unlock_key
 
 
 class StoredMember(NamedTuple):

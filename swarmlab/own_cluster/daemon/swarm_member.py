@@ -8,13 +8,9 @@ from typing import TypeVar
 import grpc
 
 from swarmlab import api
-from swarmlab.agent.exec import Configure
-from swarmlab.daemon.certificate_renewer import CertificateRenewer
-from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
-from swarmlab.daemon.process_context import ProcessContext
-from swarmlab.daemon.recovery import reissue_credentials
-from swarmlab.daemon.state_directory import StateDirectory, addresses_of
-from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
+from swarmlab.control_plane.agent.exec import Configure
+from swarmlab.control_plane.node import JoinResult, MemberLifecycle, MemberStart, RecoveredState, Replica
+from swarmlab.control_plane.raft import RaftId
 from swarmlab.edges.disk import check_space
 from swarmlab.edges.grpc.membership import join_group, leave_group
 from swarmlab.edges.grpc.reachability import serve_reachability_check
@@ -23,8 +19,12 @@ from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import call, renew_certificate
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.node import JoinResult, MemberLifecycle, MemberStart, RecoveredState, Replica
-from swarmlab.raft import RaftId
+from swarmlab.own_cluster.daemon.certificate_renewer import CertificateRenewer
+from swarmlab.own_cluster.daemon.manager_runner import ManagerMembership, ManagerRunner
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
+from swarmlab.own_cluster.daemon.recovery import reissue_credentials
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory, addresses_of
+from swarmlab.own_cluster.daemon.worker_runner import WorkerMembership, WorkerRunner
 
 T = TypeVar("T")
 

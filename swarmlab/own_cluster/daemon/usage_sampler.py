@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable, Iterable
 
 from swarmlab import api
-from swarmlab.agent.exec import TaskRecord
 from swarmlab.api.dispatcher import UNMEASURED
-from swarmlab.executors.usage_counters import ReadCounters, UsageCounters
+from swarmlab.control_plane.agent.exec import TaskRecord
+from swarmlab.own_cluster.executors.usage_counters import ReadCounters, UsageCounters
 
 _log = logging.getLogger(__name__)
 _PERIOD_SECONDS = api.USAGE_PERIOD / api.SECOND

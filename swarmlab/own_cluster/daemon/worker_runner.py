@@ -12,13 +12,17 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Configure, Described, EngineChanged, Execute, LeaveRequested, Persist, TaskRecord
 from swarmlab.api.dispatcher import NO_ENGINE
-from swarmlab.component import Event
-from swarmlab.daemon.executors import ExecutorFactory, RuntimeContext
-from swarmlab.daemon.process_context import ProcessContext
-from swarmlab.daemon.relay_runner import RelayRunner
-from swarmlab.daemon.usage_sampler import UsageSampler
+from swarmlab.control_plane.agent.exec import (
+    Configure,
+    Described,
+    EngineChanged,
+    Execute,
+    LeaveRequested,
+    Persist,
+    TaskRecord,
+)
+from swarmlab.control_plane.node import Ports, WorkerConfig, WorkerNode, WorkerPorts
 from swarmlab.edges.disk import WorkerStorage
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
 from swarmlab.edges.grpc.remotes import WEIGHT, Remotes
@@ -26,8 +30,12 @@ from swarmlab.edges.loop_driver import LoopTimers, cancel_and_wait
 from swarmlab.edges.restart_heartbeats import StoppedNode
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.node import Ports, WorkerConfig, WorkerNode, WorkerPorts
+from swarmlab.framework.component import Event
+from swarmlab.own_cluster.daemon.executors import ExecutorFactory, RuntimeContext
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
+from swarmlab.own_cluster.daemon.usage_sampler import UsageSampler
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
 
 #: How long a worker that leaves waits for its tasks to stop. Then they are killed.
 STOP_SECONDS = 12.0

@@ -8,17 +8,17 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.engine_networks import (
+from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.engine_networks import (
     attach_endpoint,
     find_network,
     name_on_engine,
     show_swarm_names,
     swarm_networks,
 )
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 #: Label of the containers of services, with the id of their task.
 _TASK_LABEL = "com.docker.swarm.task.id"
@@ -93,8 +93,8 @@ async def create_container(client: Client, request: DockerRequest) -> DockerAnsw
         "NetworkingConfig": networking | {"EndpointsConfig": renamed},
     }
     if overlays:
-        from swarmlab.executors.docker.networks import OVERLAY_DNS_LABEL, overlay_dns  # A slow import.
-        from swarmlab.overlay.host import read_resolver_config
+        from swarmlab.own_cluster.executors.docker.networks import OVERLAY_DNS_LABEL, overlay_dns  # A slow import.
+        from swarmlab.own_cluster.overlay.host import read_resolver_config
 
         changed["HostConfig"] |= overlay_dns(host, next(iter(overlays.values())))
         if not host.get("Dns"):
@@ -121,7 +121,7 @@ async def change_connection(client: Client, request: DockerRequest) -> DockerAns
         body["EndpointConfig"] = await attach_endpoint(client, network, body.get("EndpointConfig"))
     await request.engine.request("POST", f"/networks/{quote(there, safe='')}/{action}", request.version, body=body)
     if container is not None:
-        from swarmlab.executors.docker.attachment import set_name_server  # A slow import.
+        from swarmlab.own_cluster.executors.docker.attachment import set_name_server  # A slow import.
 
         set_name_server(await request.engine.request("GET", path, request.version), networks)
     return DockerAnswer()

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import swarmlab.edges.docker  # noqa: F401 - `NodeEngine` would import it within the timeout.
 from swarmlab.api.images import DigestRequest
-from swarmlab.docker_api.answers import DockerError
-from swarmlab.docker_api.engine import API_VERSION, REGISTRY_SECONDS, NodeEngine
+from swarmlab.own_cluster.docker_api.answers import DockerError
+from swarmlab.own_cluster.docker_api.engine import API_VERSION, REGISTRY_SECONDS, NodeEngine
 
 
 async def request_digests(

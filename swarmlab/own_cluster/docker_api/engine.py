@@ -15,8 +15,8 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerError
-from swarmlab.docker_json import versions
+from swarmlab.formats.docker_json import versions
+from swarmlab.own_cluster.docker_api.answers import DockerError
 
 if TYPE_CHECKING:
     from swarmlab.edges.docker import Engine

@@ -11,9 +11,9 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Any
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerError
-from swarmlab.docker_api.requests import DockerRequest
 from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api.answers import DockerError
+from swarmlab.own_cluster.docker_api.requests import DockerRequest
 
 #: Names on the Engine that may stand for a network of the swarm. They have its id.
 _ENGINE_NAME = re.compile(r".+\.[0-9a-z]{25}(\.overlay)?")
@@ -53,7 +53,7 @@ async def name_on_engine(
     network, engine = find_network(networks, name), await request.engine.client()
     if network is None or engine is None:
         return name
-    from swarmlab.executors.docker.networks import EngineNetworks, engine_name, is_created, machine_driver
+    from swarmlab.own_cluster.executors.docker.networks import EngineNetworks, engine_name, is_created, machine_driver
 
     if attach:
         if not network.spec.attachable:
@@ -78,8 +78,8 @@ async def attach_endpoint(client: Client, network: api.Network | None, endpoint:
     settings = {key: value for key, value in endpoint.items() if key != "NetworkID"} if endpoint else endpoint
     if network is None or not api.is_own_overlay(network):
         return settings
-    from swarmlab.executors.docker.networks import overlay_endpoint
-    from swarmlab.overlay.state import pool_of
+    from swarmlab.own_cluster.executors.docker.networks import overlay_endpoint
+    from swarmlab.own_cluster.overlay.state import pool_of
 
     settings, subnet = settings or {}, pool_of(network).subnet
     wanted = (settings.get("IPAMConfig") or {}).get("IPv4Address") or ""
@@ -94,7 +94,7 @@ async def show_swarm_names(client: Client, containers: Sequence[Json]) -> None:
     settings = [one["NetworkSettings"] for one in containers if (one.get("NetworkSettings") or {}).get("Networks")]
     if not any(_ENGINE_NAME.fullmatch(name) for one in settings for name in one["Networks"]):
         return
-    from swarmlab.executors.docker.networks import engine_name
+    from swarmlab.own_cluster.executors.docker.networks import engine_name
 
     networks = {engine_name(network): network for network in await swarm_networks(client)}
     for one in settings:
@@ -113,7 +113,7 @@ async def remove_unused(client: Client, request: DockerRequest) -> None:
     """Remove the swarm's networks from the Engine that have no container there."""
     engine = await request.engine.client()
     if engine is not None:
-        from swarmlab.executors.docker.networks import EngineNetworks, engine_name
+        from swarmlab.own_cluster.executors.docker.networks import EngineNetworks, engine_name
 
         # The executor may hold the bridge of an overlay for a container that another client is creating.
         overlays = [engine_name(one) for one in await swarm_networks(client) if api.is_own_overlay(one)]

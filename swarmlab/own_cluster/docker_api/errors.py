@@ -5,8 +5,8 @@ import re
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_json import InvalidDockerJson
+from swarmlab.formats.docker_json import InvalidDockerJson
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
 
 #: {class: (status, word for the code of gRPC)}. A class that is not listed has those of its nearest ancestor.
 STATUSES: dict[type[api.SwarmlabError], tuple[int, str]] = {

@@ -13,11 +13,11 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_api.engine import NodeEngine
-from swarmlab.docker_api.logs import parse_time
-from swarmlab.docker_api.queries import filters
-from swarmlab.docker_api.requests import DockerRequest
 from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api.engine import NodeEngine
+from swarmlab.own_cluster.docker_api.logs import parse_time
+from swarmlab.own_cluster.docker_api.queries import filters
+from swarmlab.own_cluster.docker_api.requests import DockerRequest
 
 #: Events that a client gets again with `since`, as from an Engine.
 KEPT_EVENTS = 256

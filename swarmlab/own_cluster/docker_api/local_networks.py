@@ -4,19 +4,19 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.docker_api import networks, queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.engine_networks import remove_unused
-from swarmlab.docker_api.errors import to_answer
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
 from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api import networks, queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.engine_networks import remove_unused
+from swarmlab.own_cluster.docker_api.errors import to_answer
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 
 async def list_networks(client: Client, request: DockerRequest) -> DockerAnswer:
     """Return the matching networks of both."""
     own = []
     if await request.engine.is_present():
-        from swarmlab.executors.docker.networks import CLUSTER_LABEL  # A slow import.
+        from swarmlab.own_cluster.executors.docker.networks import CLUSTER_LABEL  # A slow import.
 
         own = await request.engine.request("GET", "/networks", request.version, request.query)
         # These stand for networks of the swarm.
@@ -55,7 +55,7 @@ async def prune_networks(client: Client, request: DockerRequest) -> DockerAnswer
     """Remove the unused networks of both."""
     removed: list[str] = []
     if await request.engine.is_present():
-        from swarmlab.executors.docker.networks import CLUSTER_LABEL  # A slow import.
+        from swarmlab.own_cluster.executors.docker.networks import CLUSTER_LABEL  # A slow import.
 
         wanted = queries.filters(request)
         wanted = {**wanted, "label!": [*wanted.get("label!", ()), CLUSTER_LABEL]}

@@ -7,11 +7,11 @@ from contextlib import aclosing
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerError
-from swarmlab.docker_api.queries import find_named, is_set
-from swarmlab.docker_api.requests import DockerRequest
-from swarmlab.docker_json.logs import ERROR_STREAM, format_line, frame
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json.logs import ERROR_STREAM, format_line, frame
+from swarmlab.own_cluster.docker_api.answers import DockerError
+from swarmlab.own_cluster.docker_api.queries import find_named, is_set
+from swarmlab.own_cluster.docker_api.requests import DockerRequest
 
 _TIME = re.compile(r"(\d{1,12})(?:\.(\d{1,9}))?")
 

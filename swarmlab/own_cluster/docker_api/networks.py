@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.logs import parse_time as parse_instant
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_json import from_json, network_to_json, parse_time
-from swarmlab.docker_json.networks import OVERLAY, NetworkRequest, driver_of, network_spec
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import from_json, network_to_json, parse_time
+from swarmlab.formats.docker_json.networks import OVERLAY, NetworkRequest, driver_of, network_spec
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.logs import parse_time as parse_instant
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 _FILTERS = frozenset({"id", "name", "driver", "label", "scope", "type", "dangling"})
 #: Name of the ingress network, which the managers create when the first Docker Engine joins.
@@ -50,7 +50,7 @@ async def inspect_network(client: Client, request: DockerRequest) -> DockerAnswe
     if scope not in ("", "swarm"):
         raise DockerError(404, f"network {name} not found")
     if scope == "swarm":
-        from swarmlab.manager.allocator.networks import PREDEFINED, predefined_network  # A slow import.
+        from swarmlab.scheduling.allocator.networks import PREDEFINED, predefined_network  # A slow import.
 
         if name in PREDEFINED:
             return DockerAnswer(value=network_to_json(predefined_network(name), request.version))
@@ -137,7 +137,7 @@ async def remove_network(client: Client, request: DockerRequest) -> DockerAnswer
 
 async def _members(client: Client, request: DockerRequest, network: api.Network) -> dict[str, Any]:
     """Return the containers of this machine on an overlay, and the machines that have any."""
-    from swarmlab.executors.docker.networks import engine_name  # A slow import.
+    from swarmlab.own_cluster.executors.docker.networks import engine_name  # A slow import.
 
     hosts = {
         task.node_id

@@ -6,11 +6,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.requests import DockerRequest, Handler, HandlerTable
-from swarmlab.docker_json import from_json, to_json
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import from_json, to_json
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, Handler, HandlerTable
 
 
 async def _list_nodes(client: Client, request: DockerRequest) -> DockerAnswer:

@@ -15,12 +15,12 @@ from typing import Any, Self
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_api.socket_handover import bind_unix, take_socket
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 from swarmlab.edges.tls.https_context import https_context
-from swarmlab.process.message_stream import Backoff, RunningProgram, keep_running
-from swarmlab.process.owned_process import Program
+from swarmlab.framework.process.message_stream import Backoff, RunningProgram, keep_running
+from swarmlab.framework.process.owned_process import Program
+from swarmlab.own_cluster.docker_api.socket_handover import bind_unix, take_socket
 
 #: Delays after a failure of the process, until the next connection starts another one.
 BACKOFF = Backoff(1.0, 60.0)
@@ -150,7 +150,7 @@ class GatewayProcess:
             linger_seconds=self._linger_seconds,
         )
         program = Program(
-            ("-m", "swarmlab.docker_api.server_process", msgspec.json.encode(arguments).decode()),
+            ("-m", "swarmlab.own_cluster.docker_api.server_process", msgspec.json.encode(arguments).decode()),
             files=(unix, *tcp),
             group="group",
         )

@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerError
-from swarmlab.docker_api.requests import DockerRequest
-from swarmlab.docker_json import InvalidDockerJson, parse_enum
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import InvalidDockerJson, parse_enum
+from swarmlab.own_cluster.docker_api.answers import DockerError
+from swarmlab.own_cluster.docker_api.requests import DockerRequest
 
 E = TypeVar("E", bound=api.OpenEnum)
 T = TypeVar("T", bound=api.StoreObject)

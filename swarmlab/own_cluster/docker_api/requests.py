@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from swarmlab.docker_api.answers import DockerAnswer
-from swarmlab.docker_api.engine import NodeEngine
 from swarmlab.edges.grpc.client import Client
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer
+from swarmlab.own_cluster.docker_api.engine import NodeEngine
 
 
 class DockerRequest(NamedTuple):

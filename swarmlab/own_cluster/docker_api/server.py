@@ -11,18 +11,24 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from swarmlab import api
-from swarmlab.docker_api import containers, local_networks, system, tables
-from swarmlab.docker_api.answers import DockerError, to_response
-from swarmlab.docker_api.engine import API_VERSION, MIN_API_VERSION, REGISTRY_SECONDS, VERSION_PREFIX, NodeEngine
-from swarmlab.docker_api.errors import to_answer
-from swarmlab.docker_api.events import EventStreams
-from swarmlab.docker_api.logs import service_logs, task_logs
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_api.system import server_version
-from swarmlab.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
-from swarmlab.edges.http.server import protocol_error
+from swarmlab.formats.docker_json.versions import PLATFORM, format_version, parse_version
+from swarmlab.own_cluster.docker_api import containers, local_networks, system, tables
+from swarmlab.own_cluster.docker_api.answers import DockerError, to_response
+from swarmlab.own_cluster.docker_api.engine import (
+    API_VERSION,
+    MIN_API_VERSION,
+    REGISTRY_SECONDS,
+    VERSION_PREFIX,
+    NodeEngine,
+)
+from swarmlab.own_cluster.docker_api.errors import to_answer
+from swarmlab.own_cluster.docker_api.events import EventStreams
+from swarmlab.own_cluster.docker_api.logs import service_logs, task_logs
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
+from swarmlab.own_cluster.docker_api.system import server_version
+from swarmlab.serving.http.server import protocol_error
 
 #: Limit of the first line and of each header, as Go's `net/http` has it. Commands send hundreds of ids in one line, and
 #: builds the logins of all registries in one header.

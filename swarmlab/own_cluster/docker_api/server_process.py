@@ -1,4 +1,4 @@
-"""The process that serves the Docker API: `python -m swarmlab.docker_api.server_process ARGUMENTS`, as JSON.
+"""The process that serves the Docker API: `python -m swarmlab.own_cluster.docker_api.server_process ARGUMENTS`, as JSON.
 
 It ends with its owner.
 """
@@ -14,13 +14,13 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_api.process import GatewayArguments, tls_context
-from swarmlab.docker_api.server import CALL_SECONDS, MAX_LINE_BYTES, DockerServer, error_response
-from swarmlab.docker_api.socket_handover import SocketHandover
 from swarmlab.edges.grpc.client import Client
-from swarmlab.edges.http.server import serve_http
-from swarmlab.process.message_socket import connect_owner
-from swarmlab.process.message_stream import MessageStream
+from swarmlab.framework.process.message_socket import connect_owner
+from swarmlab.framework.process.message_stream import MessageStream
+from swarmlab.own_cluster.docker_api.process import GatewayArguments, tls_context
+from swarmlab.own_cluster.docker_api.server import CALL_SECONDS, MAX_LINE_BYTES, DockerServer, error_response
+from swarmlab.own_cluster.docker_api.socket_handover import SocketHandover
+from swarmlab.serving.http.server import serve_http
 
 
 def main() -> None:
@@ -33,7 +33,7 @@ def main() -> None:
 
 async def _run(arguments: GatewayArguments) -> None:
     if arguments.tls is not None:
-        import swarmlab.docker_api.tls_server  # noqa: F401 - with a low priority, this takes long on a busy machine
+        import swarmlab.own_cluster.docker_api.tls_server  # noqa: F401 - with a low priority, this takes long on a busy machine
     # The manager has priority, and an answer does not interrupt a decision.
     owner = await MessageStream.open(connect_owner(nice=10, batch=True))
     handover = None
@@ -66,7 +66,7 @@ async def serve(arguments: GatewayArguments) -> AsyncIterator[None]:
     ):
         unix = socket.socket(fileno=arguments.unix)
         if arguments.tcp is not None and arguments.tls is not None:
-            from swarmlab.docker_api.tls_server import DockerTlsTerminator  # Most nodes do not need it.
+            from swarmlab.own_cluster.docker_api.tls_server import DockerTlsTerminator  # Most nodes do not need it.
 
             listening, inside = socket.socket(fileno=arguments.tcp), Path(unix.getsockname())
             await stack.enter_async_context(DockerTlsTerminator(listening, tls_context(arguments.tls), inside))

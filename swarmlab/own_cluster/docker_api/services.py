@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.validation import random_service_name
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_json import parse_service_spec, service_to_json
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import parse_service_spec, service_to_json
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 _FILTERS = frozenset({"id", "name", "label", "mode", "runtime"})
 

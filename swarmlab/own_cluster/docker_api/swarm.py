@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import CLUSTER, CLUSTER_NAME
 from swarmlab.api.tokens import unlock_key_text
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.errors import with_docker_commands
-from swarmlab.docker_api.queries import body, is_set
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_json import cluster_to_json, from_json, to_json
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import cluster_to_json, from_json, to_json
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.errors import with_docker_commands
+from swarmlab.own_cluster.docker_api.queries import body, is_set
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 #: What the docker command sends if its user gives no address. The node's process has its own default.
 DEFAULT_LISTEN = "0.0.0.0:2377"

@@ -8,14 +8,14 @@ from importlib.metadata import version
 from typing import Any
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerAnswer
-from swarmlab.docker_api.engine import MIN_API_VERSION, NO_ENGINE
-from swarmlab.docker_api.errors import to_answer
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_json import LOCAL_STATES, cluster_to_json
-from swarmlab.docker_json.versions import PLATFORM, format_version
 from swarmlab.edges.grpc.client import Client
-from swarmlab.process.resources import count_processors
+from swarmlab.formats.docker_json import LOCAL_STATES, cluster_to_json
+from swarmlab.formats.docker_json.versions import PLATFORM, format_version
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer
+from swarmlab.own_cluster.docker_api.engine import MIN_API_VERSION, NO_ENGINE
+from swarmlab.own_cluster.docker_api.errors import to_answer
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 _TWO_MANAGERS = "the swarm has two managers, so it stops working if one of them fails: add a third one, or demote one"
 

@@ -1,7 +1,7 @@
 """All requests for the swarm and its objects."""
 
-from swarmlab.docker_api import networks, objects, services, swarm, tasks
-from swarmlab.docker_api.requests import HandlerTable
+from swarmlab.own_cluster.docker_api import networks, objects, services, swarm, tasks
+from swarmlab.own_cluster.docker_api.requests import HandlerTable
 
 TABLE: HandlerTable = {
     **swarm.HANDLERS,

@@ -1,13 +1,13 @@
 """Tasks of Docker's API: list and inspect."""
 
 from swarmlab import api
-from swarmlab.docker_api import queries
-from swarmlab.docker_api.answers import DockerAnswer
-from swarmlab.docker_api.errors import with_task_error
-from swarmlab.docker_api.objects import find_node
-from swarmlab.docker_api.requests import DockerRequest, HandlerTable
-from swarmlab.docker_json import TaskWriter
 from swarmlab.edges.grpc.client import Client
+from swarmlab.formats.docker_json import TaskWriter
+from swarmlab.own_cluster.docker_api import queries
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer
+from swarmlab.own_cluster.docker_api.errors import with_task_error
+from swarmlab.own_cluster.docker_api.objects import find_node
+from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 _FILTERS = frozenset({"id", "name", "label", "service", "node", "desired-state", "runtime", "_up-to-date"})
 

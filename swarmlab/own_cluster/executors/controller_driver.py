@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from swarmlab import api
-from swarmlab.agent.exec import (
+from swarmlab.control_plane.agent.exec import (
     AddressesFound,
     Configure,
     Controller,
@@ -22,8 +22,8 @@ from swarmlab.agent.exec import (
     RuntimeStatus,
     TaskLogLine,
 )
-from swarmlab.component import Event
-from swarmlab.executors.task_files import TaskFiles
+from swarmlab.framework.component import Event
+from swarmlab.own_cluster.executors.task_files import TaskFiles
 
 _log = logging.getLogger(__name__)
 

@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies
 from swarmlab.api.go_template import TemplateError
+from swarmlab.control_plane.agent.exec import Dependencies
 from swarmlab.edges.directories import PASSABLE, create_directory
-from swarmlab.executors.template import Tree, expand
+from swarmlab.own_cluster.executors.template import Tree, expand
 
 #: A file system in memory that every Linux has.
 MEMORY = Path("/dev/shm")  # noqa: S108 - a private directory is made in it

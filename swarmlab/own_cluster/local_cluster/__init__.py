@@ -6,7 +6,7 @@ Gives: `EmbeddedCluster`: an async context, with nodes that can be killed and re
 Never: makes a decision of a component.
 """
 
-from swarmlab.local_cluster.cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster.cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.serving.event_log import EventLog
 
 __all__ = ["EmbeddedCluster", "EmbeddedConfig", "EventLog"]

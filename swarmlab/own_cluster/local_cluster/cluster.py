@@ -10,33 +10,33 @@ from typing import Any, Self, TypeVar
 import grpc
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.daemon.manager_runner import ManagerRunner
-from swarmlab.daemon.relay_runner import RelayRunner
-from swarmlab.docker_api.process import DockerTcpConfig, GatewayProcess
+from swarmlab.control_plane.node.decision_core import Request
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.handlers import service_handler
 from swarmlab.edges.grpc.socket_server import SocketServer
-from swarmlab.edges.http import MetricsServer
 from swarmlab.edges.loop_driver import LiveClock, new_seed
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.edges.stacked_context import StackedContext
-from swarmlab.local_cluster.earlier_state import mark_state, open_earlier_state
-from swarmlab.local_cluster.local_node import LocalNode, admission_changes, daemons_of
-from swarmlab.local_cluster.monitoring import cluster_metrics_server
-from swarmlab.local_cluster.simulated_tasks import decide_simulation
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.node.decision_core import Request
-from swarmlab.page import PageSource
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import EMPTY, CommitSubscription, Committed, Snapshot
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.daemon.manager_runner import ManagerRunner
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
+from swarmlab.own_cluster.docker_api.process import DockerTcpConfig, GatewayProcess
+from swarmlab.own_cluster.local_cluster.earlier_state import mark_state, open_earlier_state
+from swarmlab.own_cluster.local_cluster.local_node import LocalNode, admission_changes, daemons_of
+from swarmlab.own_cluster.local_cluster.monitoring import cluster_metrics_server
+from swarmlab.own_cluster.local_cluster.simulated_tasks import decide_simulation
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.serving import lab_service
 from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.http import MetricsServer
 from swarmlab.serving.lab_service import LabService
+from swarmlab.serving.page import PageSource
 from swarmlab.serving.page_source import page_source
-from swarmlab.store import EMPTY, CommitSubscription, Committed, Snapshot
 
 T = TypeVar("T")
 
@@ -285,7 +285,10 @@ class EmbeddedCluster(StackedContext):
             self._server = SocketServer(config.socket, (_ClusterServices(self),))
         await self._start_managers(stack)
         if self.executor == "docker":
-            from swarmlab.local_cluster.killed_clusters import mark_temporary, remove_killed_clusters  # slow to import
+            from swarmlab.own_cluster.local_cluster.killed_clusters import (  # slow to import
+                mark_temporary,
+                remove_killed_clusters,
+            )
 
             await remove_killed_clusters(self.event_log)
             if config.state_dir is None:

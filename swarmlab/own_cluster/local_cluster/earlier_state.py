@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.daemon.executors import CONTAINERS
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.stored_logs import earlier_log
+from swarmlab.control_plane.node import NodeRecord
 from swarmlab.edges.disk import entry_log, make_directory, sync_directory
 from swarmlab.edges.process_table import kill_all_of
-from swarmlab.node import NodeRecord
-from swarmlab.store import Snapshot, apply_entry
+from swarmlab.framework.store import Snapshot, apply_entry
+from swarmlab.own_cluster.daemon.executors import CONTAINERS
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
+from swarmlab.own_cluster.daemon.stored_logs import earlier_log
 
 _NODE_ID = "node-id"
 

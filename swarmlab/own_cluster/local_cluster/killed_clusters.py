@@ -14,8 +14,8 @@ from pathlib import Path
 
 from swarmlab import api
 from swarmlab.edges.docker import engine_url
-from swarmlab.executors.docker import ContainerEngine, remove_containers
-from swarmlab.executors.task_files import private_directory
+from swarmlab.own_cluster.executors.docker import ContainerEngine, remove_containers
+from swarmlab.own_cluster.executors.task_files import private_directory
 from swarmlab.serving.event_log import EventLog
 
 _PREFIX = "swarmlab-containers-"

@@ -6,17 +6,17 @@ from collections.abc import Callable, Mapping, Sequence
 
 from swarmlab import api
 from swarmlab.api.value import OrderedIds
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.daemon.config import resolve_addresses
-from swarmlab.daemon.recovery import issue_credentials
-from swarmlab.daemon.relay_runner import RelayRunner
-from swarmlab.daemon.state_directory import StateDirectory
+from swarmlab.control_plane.manager.bootstrap import accepted_node
+from swarmlab.control_plane.node import NodeRecord
 from swarmlab.edges.disk import has_raft_log
 from swarmlab.edges.tls.credentials import CertificateDirectory
-from swarmlab.manager.bootstrap import accepted_node
-from swarmlab.node import NodeRecord
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.daemon.config import resolve_addresses
+from swarmlab.own_cluster.daemon.recovery import issue_credentials
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
 from swarmlab.serving.event_log import EventLog
-from swarmlab.store import Snapshot
 
 #: States of a daemon that has finished its start.
 STARTED_STATES = (api.DaemonState.ACTIVE, api.DaemonState.FAILED, api.DaemonState.INACTIVE, api.DaemonState.LOCKED)

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterable, Mapping
 
 from swarmlab import api
-from swarmlab.daemon import Daemon
-from swarmlab.edges.http import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
-from swarmlab.local_cluster.local_node import LocalNode, daemons_of
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.page import PageSource
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.own_cluster.daemon import Daemon
+from swarmlab.own_cluster.local_cluster.local_node import LocalNode, daemons_of
 from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.http import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
 from swarmlab.serving.monitoring import metrics_server
+from swarmlab.serving.page import PageSource
 
 #: Name of the scrape target for the process itself.
 PROCESS = "process"

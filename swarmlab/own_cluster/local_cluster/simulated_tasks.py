@@ -10,9 +10,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.daemon.executors import CONTAINERS, NO_PROCESSES, set_mark
 from swarmlab.edges.disk import make_directory
-from swarmlab.process.system_calls import has_pidfd
+from swarmlab.framework.process.system_calls import has_pidfd
+from swarmlab.own_cluster.daemon.executors import CONTAINERS, NO_PROCESSES, set_mark
 
 #: File in the state directory of a cluster that has begun beside an unusable Engine.
 _SIMULATED = "simulated"

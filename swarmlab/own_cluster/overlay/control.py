@@ -6,7 +6,7 @@ from pathlib import Path
 from msgspec import field
 
 from swarmlab import api
-from swarmlab.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.state import OverlaySite
 
 #: Only root may enter it. It is empty after a restart of the machine, like the kernel's state.
 _DIRECTORY = Path("/run/swarmlab")

@@ -9,7 +9,7 @@ from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_ROUTE
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, NFNLGRP_NFTABLES
 from pyroute2.netlink.rtnl import RTMGRP_LINK
 
-from swarmlab.overlay.netlink import messages
+from swarmlab.own_cluster.overlay.netlink import messages
 
 #: Type of the message about a deleted table. Source: Linux, `nf_tables.h`.
 _TABLE_DELETED = NFNL_SUBSYS_NFTABLES << 8 | 2

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.overlay.programs import run_program
-from swarmlab.overlay.ruleset import TIMEOUTS, Ruleset, nft_commands
+from swarmlab.own_cluster.overlay.programs import run_program
+from swarmlab.own_cluster.overlay.ruleset import TIMEOUTS, Ruleset, nft_commands
 
 _log = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
 )
 
 from swarmlab.api import RESOLVER_PORT
-from swarmlab.overlay.netlink import attributes, dump
+from swarmlab.own_cluster.overlay.netlink import attributes, dump
 
 #: Attributes of a connection, and the bytes before them.
 _ORIGINAL, _REPLY, _NFGENMSG = 1, 2, 4

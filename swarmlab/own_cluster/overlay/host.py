@@ -17,9 +17,9 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.interface_address import interface_address
-from swarmlab.overlay.programs import find_program, run_program
-from swarmlab.overlay.ruleset import trial_commands
-from swarmlab.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.programs import find_program, run_program
+from swarmlab.own_cluster.overlay.ruleset import trial_commands
+from swarmlab.own_cluster.overlay.state import OverlaySite
 
 #: With the value `off`, a node carries no overlays.
 OVERLAY_VARIABLE = "SWARMLAB_OVERLAY"

@@ -9,13 +9,13 @@ from ipaddress import IPv4Address, IPv4Network
 from pyroute2 import AsyncIPRoute, NetlinkError
 
 from swarmlab import api
-from swarmlab.overlay.firewall import Firewall
-from swarmlab.overlay.flows import delete_flows
-from swarmlab.overlay.links import Links
-from swarmlab.overlay.netlink import explain_error
-from swarmlab.overlay.state import OverlaySite, pool_of
-from swarmlab.overlay.wanted import ADDRESS, KernelState
-from swarmlab.overlay.wireguard import WireGuard
+from swarmlab.own_cluster.overlay.firewall import Firewall
+from swarmlab.own_cluster.overlay.flows import delete_flows
+from swarmlab.own_cluster.overlay.links import Links
+from swarmlab.own_cluster.overlay.netlink import explain_error
+from swarmlab.own_cluster.overlay.state import OverlaySite, pool_of
+from swarmlab.own_cluster.overlay.wanted import ADDRESS, KernelState
+from swarmlab.own_cluster.overlay.wireguard import WireGuard
 
 _log = logging.getLogger(__name__)
 

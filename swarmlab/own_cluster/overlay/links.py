@@ -13,9 +13,9 @@ from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_SELF, NUD_NOARP, NUD_PERMANENT, ndmsg
 
 from swarmlab import api
-from swarmlab.overlay.netlink import attributes, dump, explain_error, list_devices
-from swarmlab.overlay.state import OverlaySite
-from swarmlab.overlay.wanted import ADDRESS, BEHIND, NEIGHBOUR, REMOTE, EntryKey, KernelState, Tunnel
+from swarmlab.own_cluster.overlay.netlink import attributes, dump, explain_error, list_devices
+from swarmlab.own_cluster.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.wanted import ADDRESS, BEHIND, NEIGHBOUR, REMOTE, EntryKey, KernelState, Tunnel
 
 #: Attributes of a neighbour, and the bytes before them.
 _NDA_DST, _NDA_LLADDR, _NDMSG = 1, 2, 12

@@ -1,4 +1,4 @@
-"""The overlay process, `python -m swarmlab.overlay.main CLUSTER`. `OverlayProcess` starts it.
+"""The overlay process, `python -m swarmlab.own_cluster.overlay.main CLUSTER`. `OverlayProcess` starts it.
 
 **The problem.** Containers need their names and tunnels while their node process is stopped or upgraded. Several node
 processes may share a machine, and other programs may change the kernel at any time.
@@ -31,21 +31,21 @@ from msgspec.structs import replace
 from pyroute2 import AsyncIPRoute
 
 from swarmlab.edges.loop_driver import freeze_gc
-from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
-from swarmlab.overlay.events import watch_kernel
-from swarmlab.overlay.firewall import has_timeouts
-from swarmlab.overlay.host import has_wireguard, machine_id
-from swarmlab.overlay.kernel import OverlayKernel
-from swarmlab.overlay.links import has_address
-from swarmlab.overlay.name_probes import NameProber
-from swarmlab.overlay.names import NameTable
-from swarmlab.overlay.netlink import list_devices
-from swarmlab.overlay.probes import Prober
-from swarmlab.overlay.resolver import Resolver
-from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of
-from swarmlab.overlay.wanted import NOTHING, MachineFacts, own_address, wanted_state
-from swarmlab.process.message_socket import connect_owner
-from swarmlab.process.message_stream import MessageStream
+from swarmlab.framework.process.message_socket import connect_owner
+from swarmlab.framework.process.message_stream import MessageStream
+from swarmlab.own_cluster.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
+from swarmlab.own_cluster.overlay.events import watch_kernel
+from swarmlab.own_cluster.overlay.firewall import has_timeouts
+from swarmlab.own_cluster.overlay.host import has_wireguard, machine_id
+from swarmlab.own_cluster.overlay.kernel import OverlayKernel
+from swarmlab.own_cluster.overlay.links import has_address
+from swarmlab.own_cluster.overlay.name_probes import NameProber
+from swarmlab.own_cluster.overlay.names import NameTable
+from swarmlab.own_cluster.overlay.netlink import list_devices
+from swarmlab.own_cluster.overlay.probes import Prober
+from swarmlab.own_cluster.overlay.resolver import Resolver
+from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState, pool_of
+from swarmlab.own_cluster.overlay.wanted import NOTHING, MachineFacts, own_address, wanted_state
 
 _log = logging.getLogger(__name__)
 

@@ -16,9 +16,9 @@ from ipaddress import IPv4Network
 from pyroute2 import AsyncIPRoute, NetlinkError
 
 from swarmlab import api
-from swarmlab.overlay.netlink import explain_error, list_devices
-from swarmlab.overlay.state import pool_of
-from swarmlab.overlay.wanted import ADDRESS, KernelState
+from swarmlab.own_cluster.overlay.netlink import explain_error, list_devices
+from swarmlab.own_cluster.overlay.state import pool_of
+from swarmlab.own_cluster.overlay.wanted import ADDRESS, KernelState
 
 _log = logging.getLogger(__name__)
 

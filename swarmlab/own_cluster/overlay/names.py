@@ -5,7 +5,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.overlay.state import OverlayState, serving_addresses
+from swarmlab.own_cluster.overlay.state import OverlayState, serving_addresses
 
 #: Each name also exists below this domain. With `ndots`, an Engine passes on no name without a dot, so such containers
 #: get it as their first search domain.

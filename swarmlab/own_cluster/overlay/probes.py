@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from swarmlab import api
-from swarmlab.overlay.state import OverlaySite
-from swarmlab.overlay.wanted import probe_mac
+from swarmlab.own_cluster.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.wanted import probe_mac
 
 #: Ethernet type for local experiments. Source: IEEE 802.
 _ETHER_TYPE = 0x88B5

@@ -12,10 +12,10 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
-from swarmlab.overlay.state import OverlaySite, OverlayState
-from swarmlab.process.message_stream import Backoff, MessageStream, keep_running
-from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process.message_stream import Backoff, MessageStream, keep_running
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
+from swarmlab.own_cluster.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
+from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState
 
 _log = logging.getLogger(__name__)
 
@@ -132,7 +132,9 @@ class OverlayProcess:
         if self._started is not None:
             self._started.wait(0)
         self.release()
-        self._started = OwnedProcess(Program(("-m", "swarmlab.overlay.main", self._site.cluster), log=self._log).start)
+        self._started = OwnedProcess(
+            Program(("-m", "swarmlab.own_cluster.overlay.main", self._site.cluster), log=self._log).start
+        )
         with self._started.connection as connection:
             return (await _receive_greeting(connection.dup()))[0]
 

@@ -17,10 +17,10 @@ import dns.rdatatype
 import dns.rrset
 
 from swarmlab import api
-from swarmlab.overlay.host import ResolverConfig, read_resolver_config
-from swarmlab.overlay.name_probes import PROBE
-from swarmlab.overlay.names import NameAnswer, NameScope, NameTable, NoAnswer
-from swarmlab.overlay.state import OverlayState
+from swarmlab.own_cluster.overlay.host import ResolverConfig, read_resolver_config
+from swarmlab.own_cluster.overlay.name_probes import PROBE
+from swarmlab.own_cluster.overlay.names import NameAnswer, NameScope, NameTable, NoAnswer
+from swarmlab.own_cluster.overlay.state import OverlayState
 
 #: Time for all outside name servers, since an Engine waits for 4 s; and that after which the next one is queried too.
 _FORWARD_SECONDS, _NEXT_SERVER_SECONDS = 3.9, 1.8

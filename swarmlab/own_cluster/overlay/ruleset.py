@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.state import OverlaySite
 
 #: Bytes of the headers of IP and TCP.
 _HEADERS = 40

@@ -4,8 +4,8 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.overlay.ruleset import BridgeRules, Ruleset, TunnelRules, build_ruleset
-from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of, serving_addresses
+from swarmlab.own_cluster.overlay.ruleset import BridgeRules, Ruleset, TunnelRules, build_ruleset
+from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState, pool_of, serving_addresses
 
 #: Kinds of entries. A virtual address of a bridge, which answers ARP and ping; the MAC address of an IP address, with
 #: which the bridge answers ARP; a MAC address behind the tunnel of a bridge; the machine of a MAC address.

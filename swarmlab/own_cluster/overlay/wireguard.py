@@ -6,9 +6,9 @@ from pathlib import Path
 
 from pyroute2 import AsyncIPRoute, NetlinkError
 
-from swarmlab.overlay.netlink import list_devices
-from swarmlab.overlay.programs import run_program
-from swarmlab.overlay.wanted import WireGuardDevice
+from swarmlab.own_cluster.overlay.netlink import list_devices
+from swarmlab.own_cluster.overlay.programs import run_program
+from swarmlab.own_cluster.overlay.wanted import WireGuardDevice
 
 #: The mode of `rp_filter` that accepts a packet on another device than that of the route to its sender.
 _LOOSE = "2"

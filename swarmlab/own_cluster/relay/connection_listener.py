@@ -6,8 +6,8 @@ import os
 import socket
 from collections.abc import Callable
 
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.stream import reset_connection
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.stream import reset_connection
 
 #: Connections that are accepted at once, before others get a turn.
 _ACCEPTED_AT_ONCE = 64

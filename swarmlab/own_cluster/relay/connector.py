@@ -8,12 +8,12 @@ from collections.abc import Callable
 from functools import partial
 
 from swarmlab import api
-from swarmlab.relay.datagrams import TaskDatagrams
-from swarmlab.relay.link import TaskAddress
-from swarmlab.relay.peer import RelayPeer, split_address
-from swarmlab.relay.poller import READ, WRITE, Poller
-from swarmlab.relay.stream import SocketEnd, StreamEnd
-from swarmlab.relay.tls import RelayTls
+from swarmlab.own_cluster.relay.datagrams import TaskDatagrams
+from swarmlab.own_cluster.relay.link import TaskAddress
+from swarmlab.own_cluster.relay.peer import RelayPeer, split_address
+from swarmlab.own_cluster.relay.poller import READ, WRITE, Poller
+from swarmlab.own_cluster.relay.stream import SocketEnd, StreamEnd
+from swarmlab.own_cluster.relay.tls import RelayTls
 
 #: Timeout of a task. It must be shorter than that of a request of another relay.
 CONNECT_SECONDS = 1.0

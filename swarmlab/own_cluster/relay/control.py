@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.relay.port_holder import PortKey
+from swarmlab.own_cluster.relay.port_holder import PortKey
 
 _SOCKET_NAME = "relay-2.sock"
 #: Most sockets in one packet: a port has one for each address.

@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Any
 
 from swarmlab import api
-from swarmlab.relay.listeners import IP_PKTINFO
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.stream import StreamEnd
+from swarmlab.own_cluster.relay.listeners import IP_PKTINFO
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.stream import StreamEnd
 
 #: Time without a datagram in either direction after which a client may get another task.
 IDLE_SECONDS = 60.0

@@ -5,11 +5,11 @@ import ssl
 from collections.abc import Collection, Mapping
 
 from swarmlab import api
-from swarmlab.relay.peer import begin_connection
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.port_holder import PortKey
-from swarmlab.relay.published_port import REPORT_SECONDS, PublishedPort
-from swarmlab.relay.tls import RelayTls, TlsHandshake
+from swarmlab.own_cluster.relay.peer import begin_connection
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.port_holder import PortKey
+from swarmlab.own_cluster.relay.published_port import REPORT_SECONDS, PublishedPort
+from swarmlab.own_cluster.relay.tls import RelayTls, TlsHandshake
 
 #: Pause between two checks of a relay, and timeout of one.
 _CHECK_PAUSE, _CHECK_SECONDS = 5.0, 3.0

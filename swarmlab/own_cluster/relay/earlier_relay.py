@@ -15,9 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.process.system_calls import pidfd_getfd, pidfd_open
-from swarmlab.relay.control import connect_in_directory
-from swarmlab.relay.port_holder import PortKey
+from swarmlab.framework.process.system_calls import pidfd_getfd, pidfd_open
+from swarmlab.own_cluster.relay.control import connect_in_directory
+from swarmlab.own_cluster.relay.port_holder import PortKey
 
 #: Name of its socket in the directory of the relay.
 EARLIER_SOCKET = "relay.sock"

@@ -3,8 +3,8 @@
 import sys
 from collections.abc import Callable
 
-from swarmlab.relay.link import LENGTH_BITS, MAX_FRAME_BYTES, FrameKind, LinkStream, RelayLink
-from swarmlab.relay.poller import READ
+from swarmlab.own_cluster.relay.link import LENGTH_BITS, MAX_FRAME_BYTES, FrameKind, LinkStream, RelayLink
+from swarmlab.own_cluster.relay.poller import READ
 
 _HEADER_BYTES = 4
 _NUMBER = 1

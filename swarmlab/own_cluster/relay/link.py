@@ -56,8 +56,8 @@ from enum import IntEnum
 import msgspec
 
 from swarmlab import api
-from swarmlab.relay.poller import READ, WRITE, Poller
-from swarmlab.relay.stream import StreamEnd
+from swarmlab.own_cluster.relay.poller import READ, WRITE, Poller
+from swarmlab.own_cluster.relay.stream import StreamEnd
 
 _log = logging.getLogger(__name__)
 

@@ -7,8 +7,15 @@ import socket
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.process.connection_settings import enable_keepalive
-from swarmlab.relay.port_holder import NAME_PREFIX, PortKey, describe_holder, listening_ports, scan_ports, used_ports
+from swarmlab.framework.process.connection_settings import enable_keepalive
+from swarmlab.own_cluster.relay.port_holder import (
+    NAME_PREFIX,
+    PortKey,
+    describe_holder,
+    listening_ports,
+    scan_ports,
+    used_ports,
+)
 
 #: Length of the kernel's queue of new connections: clients wait there while a relay restarts.
 BACKLOG = 4096

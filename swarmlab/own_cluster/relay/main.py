@@ -1,4 +1,4 @@
-"""The relay process, `python -m swarmlab.relay.main`. `RelayProcess` starts it."""
+"""The relay process, `python -m swarmlab.own_cluster.relay.main`. `RelayProcess` starts it."""
 
 import asyncio
 import os
@@ -7,11 +7,17 @@ from contextlib import suppress
 
 import msgspec
 
-from swarmlab.process.message_socket import connect_owner
-from swarmlab.process.message_stream import MessageStream
-from swarmlab.relay.control import RelayCommand, RelayEvent, RelaySettings, SocketChannel, listen_in_directory
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.server import RelayServer
+from swarmlab.framework.process.message_socket import connect_owner
+from swarmlab.framework.process.message_stream import MessageStream
+from swarmlab.own_cluster.relay.control import (
+    RelayCommand,
+    RelayEvent,
+    RelaySettings,
+    SocketChannel,
+    listen_in_directory,
+)
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.server import RelayServer
 
 #: Seconds between two messages with statistics.
 _STATISTICS_SECONDS = 1.0

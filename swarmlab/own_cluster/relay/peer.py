@@ -7,11 +7,11 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from swarmlab.process.connection_settings import enable_keepalive
-from swarmlab.relay.legacy_link import LegacyLink
-from swarmlab.relay.link import LinkStream, RelayLink, TaskAddress
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.tls import STREAMS_PROTOCOL, RelayTls, TlsHandshake
+from swarmlab.framework.process.connection_settings import enable_keepalive
+from swarmlab.own_cluster.relay.legacy_link import LegacyLink
+from swarmlab.own_cluster.relay.link import LinkStream, RelayLink, TaskAddress
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.tls import STREAMS_PROTOCOL, RelayTls, TlsHandshake
 
 #: Timeout of a request. The called relay answers earlier, also if a task does not.
 ANSWER_SECONDS = 2.0

@@ -13,11 +13,11 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.metrics.registry import Distribution, MetricsSnapshot
-from swarmlab.process.message_stream import Backoff, MessageStream, keep_running
-from swarmlab.process.owned_process import OwnedProcess, Program
-from swarmlab.process.system_calls import has_epoll
-from swarmlab.relay.control import (
+from swarmlab.framework.metrics.registry import Distribution, MetricsSnapshot
+from swarmlab.framework.process.message_stream import Backoff, MessageStream, keep_running
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process.system_calls import has_epoll
+from swarmlab.own_cluster.relay.control import (
     RelayCommand,
     RelayCredentials,
     RelayEvent,
@@ -26,9 +26,9 @@ from swarmlab.relay.control import (
     SocketChannel,
     connect_in_directory,
 )
-from swarmlab.relay.earlier_relay import EARLIER_SOCKET, EarlierRelay
-from swarmlab.relay.listeners import BACKLOG, PortListeners
-from swarmlab.relay.port_holder import PortKey, relay_name
+from swarmlab.own_cluster.relay.earlier_relay import EARLIER_SOCKET, EarlierRelay
+from swarmlab.own_cluster.relay.listeners import BACKLOG, PortListeners
+from swarmlab.own_cluster.relay.port_holder import PortKey, relay_name
 
 _log = logging.getLogger(__name__)
 
@@ -233,7 +233,7 @@ class RelayProcess:
                 return self._last_error()
             self._replace_earlier()
             self._set_ready()
-            program = Program(("-m", "swarmlab.relay.main"), log=self._log_file)
+            program = Program(("-m", "swarmlab.own_cluster.relay.main"), log=self._log_file)
             process = OwnedProcess(program.start, stop_seconds=_STOP_SECONDS)
         except OSError as failure:
             return str(failure)

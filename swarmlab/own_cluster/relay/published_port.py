@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 
 from swarmlab import api
-from swarmlab.relay.connector import TaskConnector
-from swarmlab.relay.datagrams import DatagramFlow
-from swarmlab.relay.poller import READ, Poller
-from swarmlab.relay.stream import SocketEnd, StreamEnd, join
+from swarmlab.own_cluster.relay.connector import TaskConnector
+from swarmlab.own_cluster.relay.datagrams import DatagramFlow
+from swarmlab.own_cluster.relay.poller import READ, Poller
+from swarmlab.own_cluster.relay.stream import SocketEnd, StreamEnd, join
 
 _log = logging.getLogger(__name__)
 

@@ -10,19 +10,19 @@ from functools import partial
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.relay.connection_listener import ConnectionListener
-from swarmlab.relay.connector import TaskConnector
-from swarmlab.relay.control import RelayCredentials, RelayStatistics
-from swarmlab.relay.datagrams import MAX_FLOWS, DatagramListener, FlowTable
-from swarmlab.relay.diagnosis import PortDiagnosis
-from swarmlab.relay.legacy_link import LegacyLink
-from swarmlab.relay.link import LinkStream, RelayLink, TaskAddress
-from swarmlab.relay.peer import set_link_options
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.port_holder import PortKey, relay_name
-from swarmlab.relay.published_port import PublishedPort
-from swarmlab.relay.stream import SocketEnd, StreamEnd, join
-from swarmlab.relay.tls import STREAMS_PROTOCOL, RelayTls, TlsHandshake
+from swarmlab.own_cluster.relay.connection_listener import ConnectionListener
+from swarmlab.own_cluster.relay.connector import TaskConnector
+from swarmlab.own_cluster.relay.control import RelayCredentials, RelayStatistics
+from swarmlab.own_cluster.relay.datagrams import MAX_FLOWS, DatagramListener, FlowTable
+from swarmlab.own_cluster.relay.diagnosis import PortDiagnosis
+from swarmlab.own_cluster.relay.legacy_link import LegacyLink
+from swarmlab.own_cluster.relay.link import LinkStream, RelayLink, TaskAddress
+from swarmlab.own_cluster.relay.peer import set_link_options
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.port_holder import PortKey, relay_name
+from swarmlab.own_cluster.relay.published_port import PublishedPort
+from swarmlab.own_cluster.relay.stream import SocketEnd, StreamEnd, join
+from swarmlab.own_cluster.relay.tls import STREAMS_PROTOCOL, RelayTls, TlsHandshake
 
 #: The last files are not for new clients, and of these, some are not for connections to tasks. So a client that was
 #: accepted gets one, and there are some for links and new ports.

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 
-from swarmlab.relay.poller import READ, WRITE, Poller
+from swarmlab.own_cluster.relay.poller import READ, WRITE, Poller
 
 #: Bytes that are received at once.
 _RECEIVE_BYTES = 64 * 1024

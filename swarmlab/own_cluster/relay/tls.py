@@ -4,9 +4,9 @@ import socket
 import ssl
 from collections.abc import Callable
 
-from swarmlab.process.connection_settings import load_certificate
-from swarmlab.relay.control import RelayCredentials
-from swarmlab.relay.poller import READ, WRITE, Poller
+from swarmlab.framework.process.connection_settings import load_certificate
+from swarmlab.own_cluster.relay.control import RelayCredentials
+from swarmlab.own_cluster.relay.poller import READ, WRITE, Poller
 
 #: Protocol of links that carry many streams. A relay of version 0.2 names none, and gets a link with one at a time.
 STREAMS_PROTOCOL = "swarmlab-relay/2"

@@ -31,9 +31,9 @@ from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
 )
-from swarmlab.plugin.hosting.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.measure_names import MeasureNames
 from swarmlab.plugin.hosting.plugin_notes import PluginNotes, is_shipped
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
 )

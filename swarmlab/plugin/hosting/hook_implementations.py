@@ -15,8 +15,8 @@ from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
 from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, has_plain_form, is_plain, list_arguments, to_column_hook
-from swarmlab.plugin.hosting.queue_runner import QueueRunner
-from swarmlab.plugin.hosting.queue_state import NEEDS_DECLARATION
+from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.queues.queue_state import NEEDS_DECLARATION
 from swarmlab.plugin.hosting.validation import (
     check_api,
     source_location,

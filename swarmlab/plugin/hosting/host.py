@@ -29,7 +29,6 @@ from swarmlab.plugin.hosting.hook_implementations import (
     collect_hook_implementations,
     hooks_of,
 )
-from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
 from swarmlab.plugin.hosting.loading import (
     Catalog,
@@ -42,7 +41,8 @@ from swarmlab.plugin.hosting.loading import (
 )
 from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
-from swarmlab.plugin.hosting.queue_runner import MOST_QUICK_TURNS
+from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (
     MOVER,
     NO_SOURCES,

@@ -9,10 +9,10 @@ networks with `pending_delete`; event records of them.
 Never: chooses the node of a task, or changes a task beyond PENDING.
 """
 
-from swarmlab.manager.allocator.addresses import NoAddress
-from swarmlab.manager.allocator.allocator import Allocator
-from swarmlab.manager.allocator.endpoints import DYNAMIC_PORTS, future_networks
-from swarmlab.manager.allocator.networks import (
+from swarmlab.scheduling.allocator.addresses import NoAddress
+from swarmlab.scheduling.allocator.allocator import Allocator
+from swarmlab.scheduling.allocator.endpoints import DYNAMIC_PORTS, future_networks
+from swarmlab.scheduling.allocator.networks import (
     LONGEST_PREFIX,
     NODE_LOCAL_DRIVERS,
     PREDEFINED,

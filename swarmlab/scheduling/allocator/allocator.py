@@ -5,12 +5,22 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import RETRY_TIMER, Effect, Event, ProposalItem, ProposalQueue, Proposed, Record, TimerFired
-from swarmlab.manager.allocator import endpoints
-from swarmlab.manager.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NoAddress, Owner
-from swarmlab.manager.allocator.carriers import NetworkCarriers
-from swarmlab.manager.allocator.endpoints import PortAllocator, PortTaken
-from swarmlab.manager.allocator.networks import (
+from swarmlab.framework.component import (
+    RETRY_TIMER,
+    Effect,
+    Event,
+    ProposalItem,
+    ProposalQueue,
+    Proposed,
+    Record,
+    TimerFired,
+)
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, ReferencesNetwork, Snapshot
+from swarmlab.scheduling.allocator import endpoints
+from swarmlab.scheduling.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NoAddress, Owner
+from swarmlab.scheduling.allocator.carriers import NetworkCarriers
+from swarmlab.scheduling.allocator.endpoints import PortAllocator, PortTaken
+from swarmlab.scheduling.allocator.networks import (
     NetworkNotReady,
     NoSubnet,
     SubnetAllocator,
@@ -20,8 +30,7 @@ from swarmlab.manager.allocator.networks import (
     is_ingress,
     new_ingress_network,
 )
-from swarmlab.manager.task_states import is_live, may_be_running, tasks_holding
-from swarmlab.store import EMPTY, BecameLeader, Committed, ReferencesNetwork, Snapshot
+from swarmlab.scheduling.facts.task_states import is_live, may_be_running, tasks_holding
 
 _NETWORK = "network"
 # Read for every task of every commit: a name of the module is faster than one of the class.

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
-from swarmlab.manager.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
-from swarmlab.manager.task_states import node_is_lost
+from swarmlab.scheduling.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
+from swarmlab.scheduling.facts.task_states import node_is_lost
 
 #: Option of a network that chooses its kind of node, and {its values: the driver}.
 NODES_OPTION = "swarmlab.nodes"

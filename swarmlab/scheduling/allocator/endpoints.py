@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NetworkAddress, NoAddress
-from swarmlab.manager.allocator.carriers import carrier_of
-from swarmlab.manager.allocator.networks import (
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NetworkAddress, NoAddress
+from swarmlab.scheduling.allocator.carriers import carrier_of
+from swarmlab.scheduling.allocator.networks import (
     OVERLAY,
     NetworkNotReady,
     find_network,
@@ -18,7 +19,6 @@ from swarmlab.manager.allocator.networks import (
     requested_networks,
     require_network,
 )
-from swarmlab.store import Snapshot
 
 #: Ports for services that request no number. Source: SwarmKit `portallocator.go`.
 DYNAMIC_PORTS = range(30000, 32768)

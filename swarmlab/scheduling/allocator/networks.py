@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 #: Label of networks that exist on every node by default. Source: SwarmKit `networkallocator.PredefinedLabel`.
 PREDEFINED_LABEL = "com.docker.swarm.predefined"

@@ -6,12 +6,12 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.manager.mounts import find_mounted_data
-from swarmlab.manager.moves import REBALANCER_STATE
-from swarmlab.manager.task_states import is_live
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
 from swarmlab.plugin.move_rules import is_below, split_list
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.mounts import find_mounted_data
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import REBALANCER_STATE
 
 #: Label of a service: "false" places its tasks without regard to their data, as Docker does.
 RETURN_TO_DATA = "swarmlab.return-to-data"

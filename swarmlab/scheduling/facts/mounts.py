@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.mount_sources import ENGINE_SOCKETS, WITHOUT_DATA, find_driver, find_source, is_bound_volume
-from swarmlab.kubernetes.pod_mounts import VOLUME_KIND
+from swarmlab.formats.kubernetes.pod_mounts import VOLUME_KIND
 from swarmlab.plugin.move_rules import is_below
 
 #: Like `WITHOUT_DATA`, as long as the task only reads them.

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import node_traits
+from swarmlab.formats.kubernetes.rules import node_traits
 
 #: Status of a simulated machine that was switched off. It is not DOWN, which would count as a loss.
 SWITCHED_OFF = api.NodeStatus(state=api.NodeState.UNKNOWN, message="switched off")

@@ -5,8 +5,8 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import WORKLOAD
-from swarmlab.manager.job_labels import has_slot_number
+from swarmlab.formats.kubernetes.store_labels import WORKLOAD
+from swarmlab.scheduling.facts.job_labels import has_slot_number
 
 #: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
 START = 60 * api.SECOND

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _RUNNING, _COMPLETE = api.TaskState.RUNNING, api.TaskState.COMPLETE

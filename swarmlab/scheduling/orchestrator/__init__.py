@@ -11,8 +11,8 @@ committed. The service label `swarmlab.update.timeout` limits how long a new tas
 counts it as failed.
 """
 
-from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer, TaskReaper
-from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
-from swarmlab.manager.orchestrator.services import GlobalOrchestrator, ReplicatedOrchestrator
+from swarmlab.scheduling.orchestrator.cleanup import ConstraintEnforcer, TaskReaper
+from swarmlab.scheduling.orchestrator.jobs import JobsOrchestrator
+from swarmlab.scheduling.orchestrator.services import GlobalOrchestrator, ReplicatedOrchestrator
 
 __all__ = ["ConstraintEnforcer", "GlobalOrchestrator", "JobsOrchestrator", "ReplicatedOrchestrator", "TaskReaper"]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     RETRY_TIMER,
     Effect,
     Event,
@@ -17,10 +17,9 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.orchestrator.slot_reconciler import last_serving_task
-from swarmlab.manager.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
-from swarmlab.manager.task_states import (
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
     has_stopped,
@@ -29,7 +28,8 @@ from swarmlab.manager.task_states import (
     slot_of,
     tasks_at,
 )
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.orchestrator.slot_reconciler import last_serving_task
+from swarmlab.scheduling.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
 
 MESSAGE = "task rejected by constraint enforcer"
 

@@ -5,13 +5,13 @@ from collections.abc import Iterator, Sequence
 from enum import Enum
 
 from swarmlab import api
-from swarmlab.component import ProposalItem
-from swarmlab.manager.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
-from swarmlab.manager.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot
-from swarmlab.manager.orchestrator.slots import ServiceContext, with_desired_state
-from swarmlab.manager.orchestrator.update import is_in_progress, with_update_completed
-from swarmlab.manager.task_states import SlotKey, has_stopped, is_live, slot_of, tasks_at
-from swarmlab.store import Snapshot
+from swarmlab.framework.component import ProposalItem
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, slot_of, tasks_at
+from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.scheduling.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot
+from swarmlab.scheduling.orchestrator.slots import ServiceContext, with_desired_state
+from swarmlab.scheduling.orchestrator.update import is_in_progress, with_update_completed
 
 
 class JobsOrchestrator(Orchestrator):

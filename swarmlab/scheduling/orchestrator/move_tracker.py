@@ -1,7 +1,10 @@
 """Follows the orchestrator's moves by the labels of their new tasks, and reports them."""
 
 from swarmlab import api
-from swarmlab.manager.moves import (
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.task_states import created_at, has_stopped, is_live
+from swarmlab.scheduling.moves import (
     MOVE_FROM,
     MOVE_REASON,
     MOVE_TIMEOUT,
@@ -13,9 +16,6 @@ from swarmlab.manager.moves import (
     is_move,
     is_stop_first,
 )
-from swarmlab.manager.task_states import created_at, has_stopped, is_live
-from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
 
 #: States of a task that has ended by itself.
 _FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)

@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     DELAY_TIMER,
     RETRY_TIMER,
     DelayQueue,
@@ -17,24 +17,24 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
-from swarmlab.manager.moves import is_move
-from swarmlab.manager.orchestrator.slot_reconciler import (
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, node_is_lost, slot_of, tasks_at
+from swarmlab.scheduling.moves import is_move
+from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SlotChanges,
     needs_no_task,
     preferred_task,
     reconcile_slot,
     replace_tasks,
 )
-from swarmlab.manager.orchestrator.slots import (
+from swarmlab.scheduling.orchestrator.slots import (
     ServiceContext,
     ServiceContexts,
     mode_if_any,
     must_leave_node,
     node_keeps_tasks,
 )
-from swarmlab.manager.orchestrator.update import IN_PROGRESS, PAUSED, Rollout
-from swarmlab.manager.task_states import SlotKey, has_stopped, is_live, node_is_lost, slot_of, tasks_at
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.orchestrator.update import IN_PROGRESS, PAUSED, Rollout
 
 #: Used in place of a slot number: the update of the service, and the whole service.
 UPDATE = -1

@@ -5,8 +5,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from swarmlab import api
-from swarmlab.component import Effect, Event, PostEvent, ProposalItem
-from swarmlab.manager.moves import (
+from swarmlab.framework.component import Effect, Event, PostEvent, ProposalItem
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.task_states import SlotKey, age_key, has_stopped, is_live, tasks_at
+from swarmlab.scheduling.moves import (
     MOVE_BEGUN,
     MOVE_CANCELLED,
     MOVE_FAILED,
@@ -27,9 +30,9 @@ from swarmlab.manager.moves import (
     running_since,
     update_order,
 )
-from swarmlab.manager.orchestrator.move_tracker import MoveTracker
-from swarmlab.manager.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
-from swarmlab.manager.orchestrator.slot_reconciler import (
+from swarmlab.scheduling.orchestrator.move_tracker import MoveTracker
+from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SLOT_TAKEN,
     SlotChanges,
     blocking_reason,
@@ -39,7 +42,7 @@ from swarmlab.manager.orchestrator.slot_reconciler import (
     needs_no_task,
     reconcile_slot,
 )
-from swarmlab.manager.orchestrator.slots import (
+from swarmlab.scheduling.orchestrator.slots import (
     ServiceContext,
     ServiceContexts,
     may_suit_other_tasks,
@@ -47,16 +50,13 @@ from swarmlab.manager.orchestrator.slots import (
     node_keeps_tasks,
     with_desired_state,
 )
-from swarmlab.manager.orchestrator.update import Rollout
-from swarmlab.manager.task_states import SlotKey, age_key, has_stopped, is_live, tasks_at
-from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.orchestrator.update import Rollout
 
 
 class ReplicatedOrchestrator(Orchestrator):
     """Creates, restarts, updates and moves the tasks of replicated services. Lives for one leader term.
 
-    It is the mover of a cluster of swarmlab; see `swarmlab.manager.moves`.
+    It is the mover of a cluster of swarmlab; see `swarmlab.scheduling.moves`.
 
     Args:
         ids: Source of the ids of new tasks.

@@ -17,9 +17,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.component import Record
-from swarmlab.manager.job_labels import successor_labels
-from swarmlab.manager.moves import (
+from swarmlab.framework.component import Record
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move
+from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
+from swarmlab.scheduling.facts.job_labels import successor_labels
+from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, has_stopped, is_live
+from swarmlab.scheduling.moves import (
     MOVE_CANCELLED,
     MOVE_FAILED,
     MOVE_FROM,
@@ -33,17 +37,13 @@ from swarmlab.manager.moves import (
     is_stop_first,
     move_record,
 )
-from swarmlab.manager.orchestrator.slots import (
+from swarmlab.scheduling.orchestrator.slots import (
     ServiceContext,
     may_restart,
     must_leave_node,
     restart_time,
     with_desired_state,
 )
-from swarmlab.manager.task_states import SlotKey, age_key, created_at, has_stopped, is_live
-from swarmlab.plugin import Move
-from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
-from swarmlab.store import Snapshot
 
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 

@@ -11,11 +11,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.data_nodes import DATA_NODES, find_data_nodes, find_lasting_data, read_shared_storage
-from swarmlab.manager.moves import MOVE_TIMEOUT, MOVE_TO, PROMISE_EXTENSION, is_stop_first
-from swarmlab.manager.task_states import (
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.data_nodes import DATA_NODES, find_data_nodes, find_lasting_data, read_shared_storage
+from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
     created_at,
@@ -26,7 +26,7 @@ from swarmlab.manager.task_states import (
     node_is_lost,
     tasks_at,
 )
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, MOVE_TO, PROMISE_EXTENSION, is_stop_first
 
 #: How long a replacement waits for the old task to stop, from its own creation. Source: SwarmKit `restart.go`.
 OLD_TASK_TIMEOUT = api.MINUTE

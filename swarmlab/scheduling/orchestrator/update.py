@@ -16,9 +16,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slots import ServiceContext, ended_without_shutdown
-from swarmlab.manager.task_states import SlotKey, created_at, ended_at, has_stopped, is_live, tasks_at
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, is_live, tasks_at
+from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown
 
 #: Time for a new task to run, in addition to the monitor time, before it counts as failed.
 UPDATE_TIMEOUT = api.Duration(10 * api.MINUTE)

@@ -3,7 +3,7 @@
 Duty: collects triggers, requests a plan from the rebalance strategy, vets each move, starts a few moves at a time, and
 tracks them to their end.
 Takes: the store's view and changes, the strategies in use, plan requests, the time.
-Gives: requests for the mover (`swarmlab.manager.moves`); the state of the rebalancer in the store; records of each
+Gives: requests for the mover (`swarmlab.scheduling.moves`); the state of the rebalancer in the store; records of each
 plan with its moves, and of the services and moves left out, with reasons.
 Never: writes a task, or runs two plans at a time.
 
@@ -12,11 +12,11 @@ Records: `rebalance-plan` (also for plans that are not begun), `rebalance-move` 
 `rebalance-settings`, `rebalance-refused`, `node-flapping`, `plugin-failed`.
 """
 
-from swarmlab.manager.rebalancer.automatic_plans import PlanningMemory, PlanWithContext
-from swarmlab.manager.rebalancer.manual_plans import ManualPlans, to_api_plan
-from swarmlab.manager.rebalancer.rebalancer import PlanRequested, Rebalancer
-from swarmlab.manager.rebalancer.settings import KEYS
-from swarmlab.manager.rebalancer.state import (
+from swarmlab.scheduling.rebalancer.automatic_plans import PlanningMemory, PlanWithContext
+from swarmlab.scheduling.rebalancer.manual_plans import ManualPlans, to_api_plan
+from swarmlab.scheduling.rebalancer.rebalancer import PlanRequested, Rebalancer
+from swarmlab.scheduling.rebalancer.settings import KEYS
+from swarmlab.scheduling.rebalancer.state import (
     RebalancerState,
     configure,
     hold_pause,

@@ -13,25 +13,25 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component import Effect, Record
-from swarmlab.manager.moves import PROMISE_KIND, load_promise, promise_id
-from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
-from swarmlab.manager.rebalancer.hidden_moves import explain_hidden_moves
-from swarmlab.manager.rebalancer.move_checks import ASLEEP
-from swarmlab.manager.rebalancer.oscillation import OscillationDetector
-from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
-from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.proposer_rules import create_view
-from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
-from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
-from swarmlab.manager.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
-from swarmlab.manager.rebalancer.standstill import StandstillNotes
-from swarmlab.manager.rebalancer.state import RebalancerState
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.scheduler.object_views import to_service_view
-from swarmlab.manager.scheduler.scheduler import fault_records
+from swarmlab.framework.component import Effect, Record
 from swarmlab.plugin import PluginError, Trigger
+from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
+from swarmlab.scheduling.moves import PROMISE_KIND, load_promise, promise_id
+from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
+from swarmlab.scheduling.rebalancer.hidden_moves import explain_hidden_moves
+from swarmlab.scheduling.rebalancer.oscillation import OscillationDetector
+from swarmlab.scheduling.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
+from swarmlab.scheduling.rebalancer.plan_timing import PlanTiming, RebalancerTimer
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.scheduling.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
+from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.object_views import to_service_view
+from swarmlab.scheduling.scheduler.scheduler import fault_records
 
 #: Time between two requests for samples of the usage.
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)

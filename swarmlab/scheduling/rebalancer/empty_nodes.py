@@ -12,24 +12,24 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import to_label_name
-from swarmlab.kubernetes.store_labels import is_kubernetes, is_node_bound
-from swarmlab.manager.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.manager.rebalancer.hard_rules import list_parted
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
-from swarmlab.manager.rebalancer.notes import format_names, write_notes, write_shared_note
-from swarmlab.manager.rebalancer.proposer_rules import create_view
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.target_hints import propose_targets
-from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
-from swarmlab.manager.rebalancer.vetting import MoveVetting
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.task_states import waits_for_room
+from swarmlab.formats.kubernetes.rules import to_label_name
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes, is_node_bound
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Host, Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
+from swarmlab.scheduling.rebalancer.guards.hard_rules import list_parted
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.guards.vetting import MoveVetting
+from swarmlab.scheduling.rebalancer.notes import format_names, write_notes, write_shared_note
+from swarmlab.scheduling.rebalancer.target_hints import propose_targets
+from swarmlab.scheduling.rebalancer.target_search import TargetChoice, TargetSearch
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: For so many `TargetSearch.steps`, the search for spare nodes chooses all targets again for each set of nodes.
 THOROUGH_STEPS = 3_000

@@ -3,15 +3,15 @@
 from collections.abc import Iterator
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import find_broken_rule
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
-from swarmlab.manager.rebalancer.proposer_rules import create_view
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.standstill import MOST_NOTES, to_automatic_reason
 from swarmlab.plugin import Host, MoveRules, ServiceView, Strategy, TaskView, Trigger
 from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import NOT_REPLICATED
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.standstill import MOST_NOTES, to_automatic_reason
 
 
 class _LiftedRules(MoveRules):

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.moves import is_being_updated, is_healthy, load_promise
-from swarmlab.manager.rebalancer.rules import VettingContext, is_server
-from swarmlab.manager.rebalancer.state import MoveRecord, find_move_of
-from swarmlab.manager.task_states import age_key, created_at, newest_task
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.task_states import age_key, created_at, newest_task
+from swarmlab.scheduling.moves import is_being_updated, is_healthy, load_promise
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext, is_server
+from swarmlab.scheduling.rebalancer.state import MoveRecord, find_move_of
 
 #: States of a task that has ended by itself.
 _FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)

@@ -8,24 +8,30 @@ from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
-from swarmlab.manager.mount_order import write_mount_order_note
-from swarmlab.manager.moves import is_healthy, load_promise
-from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
-from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
-from swarmlab.manager.rebalancer.planner import join_names, plan_moves
-from swarmlab.manager.rebalancer.rebalancer import Rebalancer
-from swarmlab.manager.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
-from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules, is_closed
-from swarmlab.manager.rebalancer.settings import AUTO, format_settings
-from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
-from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
-from swarmlab.manager.task_states import is_live
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Move, ServiceView, Trigger
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import is_healthy, load_promise
+from swarmlab.scheduling.rebalancer.empty_nodes import (
+    format_pause,
+    is_open,
+    plan_emptying,
+    plan_spare,
+    write_paused_note,
+)
+from swarmlab.scheduling.rebalancer.guards.mount_order import write_mount_order_note
+from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, SlotRules, is_closed
+from swarmlab.scheduling.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
+from swarmlab.scheduling.rebalancer.planner import join_names, plan_moves
+from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
+from swarmlab.scheduling.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
+from swarmlab.scheduling.rebalancer.settings import AUTO, format_settings
+from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
+from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 
 #: Shown plans that are kept, by check index.
 MAX_SHOWN_PLANS = 32

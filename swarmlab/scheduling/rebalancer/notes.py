@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Sequence
 
 from swarmlab import api
-from swarmlab.manager.mounts import find_mounted_data, find_shared_writes
-from swarmlab.manager.moves import STOP_FIRST, load_promise
-from swarmlab.manager.rebalancer.rules import SlotRules, find_image, has_health_check, runs_containers
-from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import is_below
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.mounts import find_mounted_data, find_shared_writes
+from swarmlab.scheduling.moves import STOP_FIRST, load_promise
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, find_image, has_health_check, runs_containers
+from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: A note names at most so many services.
 MOST_NAMES = 20

@@ -18,12 +18,12 @@ from collections import Counter, deque
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.plan_execution import BEGUN, MOVED, PlanExecution
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.task_states import is_live
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.plan_execution import BEGUN, MOVED, PlanExecution
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 
 #: A move within this time after the end of a guard has only waited for that guard.
 AT_ONCE = api.MINUTE

@@ -4,15 +4,15 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from swarmlab import api
-from swarmlab.component import Effect
-from swarmlab.manager.rebalancer.late_failures import (
+from swarmlab.framework.component import Effect
+from swarmlab.scheduling.rebalancer.late_failures import (
     find_held_moves,
     find_lost_replicas,
     find_unblocked_replicas,
     has_new_spec,
 )
-from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
-from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.scheduling.rebalancer.state import RebalancerState
 
 
 class PastMoves:

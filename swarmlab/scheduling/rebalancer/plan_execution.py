@@ -6,10 +6,10 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Effect, Record
-from swarmlab.manager.rebalancer.state import PlanRecord
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
+from swarmlab.framework.component import Effect, Record
 from swarmlab.plugin import Move, Trigger
+from swarmlab.scheduling.rebalancer.state import PlanRecord
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 
 #: Outcomes of moves; see `Move.outcome`.
 MOVED, FAILED, LEFT, WAITS, BEGUN = "moved", "failed", "left", "waits", "begun"

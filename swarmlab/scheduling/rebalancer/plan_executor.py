@@ -18,8 +18,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component import Effect, PostEvent, Proposed, Record
-from swarmlab.manager.moves import (
+from swarmlab.framework.component import Effect, PostEvent, Proposed, Record
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Move, MoveRules, Trigger
+from swarmlab.scheduling.facts.task_states import has_stopped, is_live
+from swarmlab.scheduling.moves import (
     STOP_FIRST,
     TASKS_CHANGED,
     FailureScope,
@@ -34,9 +37,10 @@ from swarmlab.manager.moves import (
     load_promise,
     takes_service_down,
 )
-from swarmlab.manager.rebalancer.late_failures import find_finished_jobs, has_ended_by_itself, has_succeeded
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
-from swarmlab.manager.rebalancer.plan_execution import (
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.rules import LONG_WAIT, VettingContext, move_parallelism
+from swarmlab.scheduling.rebalancer.late_failures import find_finished_jobs, has_ended_by_itself, has_succeeded
+from swarmlab.scheduling.rebalancer.plan_execution import (
     BEGUN,
     DROPPED,
     FAILED,
@@ -47,13 +51,9 @@ from swarmlab.manager.rebalancer.plan_execution import (
     WAITS,
     PlanExecution,
 )
-from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
-from swarmlab.manager.rebalancer.rules import LONG_WAIT, VettingContext, move_parallelism
-from swarmlab.manager.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.task_states import has_stopped, is_live
-from swarmlab.plugin import Move, MoveRules, Trigger
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.plan_timing import RebalancerTimer
+from swarmlab.scheduling.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 
 #: The mover begins or queues a requested move within this time, or the move has failed.
 ANSWER_TIMEOUT = api.Duration(5 * api.SECOND)

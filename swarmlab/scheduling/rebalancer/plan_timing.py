@@ -25,7 +25,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 
 from swarmlab import api
-from swarmlab.component import CancelTimer, Effect, SetTimer
+from swarmlab.framework.component import CancelTimer, Effect, SetTimer
 from swarmlab.plugin import Trigger
 
 #: Each trigger restarts the settle timer, but a plan waits for at most this many settle times in all. It is also the

@@ -6,19 +6,19 @@ from types import MappingProxyType
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import find_parted, find_reunions, list_parted
-from swarmlab.manager.rebalancer.move_checks import ASLEEP, MoveChecks
-from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
-from swarmlab.manager.rebalancer.proposer_rules import ProposerRules, create_view
-from swarmlab.manager.rebalancer.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
-from swarmlab.manager.rebalancer.standstill import StandstillNotes
-from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
-from swarmlab.manager.rebalancer.vetting import MoveVetting
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Host, Move, Moves, Strategy, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
-from swarmlab.store import Snapshot, apply
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_parted, find_reunions, list_parted
+from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP, MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
+from swarmlab.scheduling.rebalancer.guards.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
+from swarmlab.scheduling.rebalancer.guards.vetting import MoveVetting
+from swarmlab.scheduling.rebalancer.notes import write_notes, write_shared_note, write_usage_note
+from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
+from swarmlab.scheduling.rebalancer.state import MoveBudget
+from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most calls of one proposer for a plan. It is called again if all its moves are refused, or half of a swap.
 MOST_CALLS = 8

@@ -32,8 +32,11 @@ and `RebalancerState.with_result`.
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from swarmlab import api
-from swarmlab.component import Effect, Event, Proposed, Record, TimerFired
-from swarmlab.manager.moves import (
+from swarmlab.framework.component import Effect, Event, Proposed, Record, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.plugin import Host, Trigger
+from swarmlab.scheduling.facts.task_states import has_stopped
+from swarmlab.scheduling.moves import (
     ORCHESTRATOR,
     REBALANCER,
     REBALANCER_STATE,
@@ -45,18 +48,15 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
     UnplannedMove,
 )
-from swarmlab.manager.rebalancer.automatic_plans import AutomaticPlans, PlanningMemory, PlanWithContext
-from swarmlab.manager.rebalancer.past_moves import PastMoves
-from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
-from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
-from swarmlab.manager.rebalancer.room import RoomPlans
-from swarmlab.manager.rebalancer.settings import format_settings
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.task_states import has_stopped
-from swarmlab.plugin import Host, Trigger
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.rebalancer.automatic_plans import AutomaticPlans, PlanningMemory, PlanWithContext
+from swarmlab.scheduling.rebalancer.past_moves import PastMoves
+from swarmlab.scheduling.rebalancer.plan_timing import RebalancerTimer
+from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.scheduling.rebalancer.room import RoomPlans
+from swarmlab.scheduling.rebalancer.settings import format_settings
+from swarmlab.scheduling.rebalancer.state import load_state
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 
 
 class PlanRequested(Event, frozen=True):

@@ -4,18 +4,18 @@ from collections import Counter
 from collections.abc import Callable
 
 from swarmlab import api
-from swarmlab.component import Record
-from swarmlab.manager.rebalancer.plan_execution import to_plan_record
-from swarmlab.manager.rebalancer.plan_executor import PlanExecutor
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
-from swarmlab.manager.rebalancer.state import RebalancerState, load_state
-from swarmlab.manager.rebalancer.triggers import PendingTriggers
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
+from swarmlab.framework.component import Record
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Trigger
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.plan_execution import to_plan_record
+from swarmlab.scheduling.rebalancer.plan_executor import PlanExecutor
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
+from swarmlab.scheduling.rebalancer.triggers import PendingTriggers
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 
 
 class RebalancerTerm:

@@ -7,21 +7,21 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Effect
-from swarmlab.manager.rebalancer.plan_execution import to_trial_records
-from swarmlab.manager.rebalancer.plan_timing import MAX_SETTLE_PERIODS, RebalancerTimer
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.settings import TRIAL
-from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
-from swarmlab.manager.scheduler.columns.demand import group_of_service
-from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.manager.task_states import waits_for_room
+from swarmlab.framework.component import Effect
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.plan_execution import to_trial_records
+from swarmlab.scheduling.rebalancer.plan_timing import MAX_SETTLE_PERIODS, RebalancerTimer
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.scheduling.rebalancer.settings import TRIAL
+from swarmlab.scheduling.rebalancer.state import MoveBudget
+from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service
+from swarmlab.scheduling.scheduler.scheduler import fault_records
 
 #: The strategy that plans these moves.
 MAKE_ROOM = "make-room"

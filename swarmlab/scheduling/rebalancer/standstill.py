@@ -7,16 +7,16 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets, find_broken_rule, find_room
-from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP, MoveChecks
-from swarmlab.manager.rebalancer.notes import format_names
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.task_states import is_live, waits_for_room
 from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.nodes import OVERLOADED
+from swarmlab.scheduling.facts.task_states import is_live, waits_for_room
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_breaking_targets, find_broken_rule, find_room
+from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.notes import format_names
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most nodes or waiting services that get a note of each kind, and most reasons in one note.
 MOST_NOTES = MOST_REASONS = 3

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component import Effect, ProposalItem, ProposalQueue, Proposed
-from swarmlab.manager.moves import MOVE_TIMEOUT, REBALANCER_STATE, load_promise
-from swarmlab.manager.rebalancer.pauses import Pauses
-from swarmlab.manager.rebalancer.settings import RebalancerSettings, format_settings, with_settings
-from swarmlab.store import Snapshot
+from swarmlab.framework.component import Effect, ProposalItem, ProposalQueue, Proposed
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, REBALANCER_STATE, load_promise
+from swarmlab.scheduling.rebalancer.pauses import Pauses
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, with_settings
 
 #: Kind of the object. The ids are the same in every cluster, so the object cannot be created twice.
 KIND = "swarmlab.rebalancer"

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, LocalSearch, Move, RunningProblem
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 2

@@ -15,14 +15,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import find_broken_rule
-from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP
-from swarmlab.manager.rebalancer.rules import SlotRules
-from swarmlab.manager.rebalancer.target_hints import propose_targets
-from swarmlab.manager.scheduler.pods.pod_filter import filter_of
-from swarmlab.manager.scheduler.pods.preference_costs import preference_costs
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Floats, Group, Ints, Move, Moves
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule
+from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules
+from swarmlab.scheduling.rebalancer.target_hints import propose_targets
+from swarmlab.scheduling.scheduler.pods.pod_filter import filter_of
+from swarmlab.scheduling.scheduler.pods.preference_costs import preference_costs
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: One packing takes back at most so many choices.
 MAX_BACKTRACKS = 200

@@ -6,12 +6,12 @@ Triggers that come while a plan is pending are merged into one. It has the kind 
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
-from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.formats.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Trigger
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 
 
 class NodeArrivals:

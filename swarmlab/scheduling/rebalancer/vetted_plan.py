@@ -5,9 +5,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.plugin import Move, UnmovedService
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.settings import with_settings
 
 
 class PlanScope(NamedTuple):

@@ -12,7 +12,7 @@ Begin with `scheduler`, the component. It runs a `round` on a `view`, which appl
 """
 
 from swarmlab.api.renamed import MOVED_MODULES, serve_old_modules
-from swarmlab.manager.scheduler.scheduler import Scheduler, SchedulerColumns
+from swarmlab.scheduling.scheduler.scheduler import Scheduler, SchedulerColumns
 
 __all__ = ["Scheduler", "SchedulerColumns"]
 

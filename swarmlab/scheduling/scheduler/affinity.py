@@ -11,11 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.affinity_index import AffinityIndex
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.filters import ALLOWED, WANTED
 from swarmlab.plugin import (
     OWN,
     Counts,
@@ -32,6 +27,11 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.decisions import ScoreKind
+from swarmlab.scheduling.scheduler import filters
+from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.filters import ALLOWED, WANTED
 
 #: Allowance of a domain without a limit.
 UNLIMITED = np.iinfo(np.int64).max

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence, Set
 from typing import TypeVar
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import group_of_service
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import (
     OWN,
     ClusterView,
@@ -14,7 +14,7 @@ from swarmlab.plugin import (
     Term,
 )
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.
 _Target = str | tuple[str, str]

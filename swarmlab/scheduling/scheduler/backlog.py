@@ -14,13 +14,13 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import Key, group_key, job_of, to_group
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.pending_tasks import TaskBatch, group_tasks, to_batches
-from swarmlab.manager.scheduler.room import ShapeRefusals, TaskShape, shape_of
-from swarmlab.manager.task_states import age_key
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.scheduler.columns.demand import Key, group_key, job_of, to_group
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch, group_tasks, to_batches
+from swarmlab.scheduling.scheduler.room import ShapeRefusals, TaskShape, shape_of
 
 #: With fewer tasks that a round has left pending, a backlog takes more time than it saves.
 LEAST_BACKLOG = 10

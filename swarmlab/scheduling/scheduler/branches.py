@@ -5,8 +5,8 @@ from contextlib import contextmanager
 from typing import Generic, Protocol, TypeVar
 
 from swarmlab import api
-from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
 from swarmlab.plugin import Placement
+from swarmlab.scheduling.scheduler.decision_history import LazyDecisionRecord
 
 
 class NumberedBranch(Protocol):

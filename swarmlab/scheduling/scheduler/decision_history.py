@@ -9,9 +9,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import group_prefix
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.filters import count_shortages, refusal_texts, unmasked
 from swarmlab.plugin import (
     ClusterView,
     Counts,
@@ -28,6 +25,9 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.filling import first_places
 from swarmlab.plugin.hosting.stepwise import StepwiseView
+from swarmlab.scheduling.scheduler.columns.demand import group_prefix
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.filters import count_shortages, refusal_texts, unmasked
 
 #: Limits of one record: chosen nodes, next best nodes, refused nodes, and kinds of refusals.
 MAX_CHOSEN = 16

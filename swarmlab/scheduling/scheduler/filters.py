@@ -12,27 +12,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL
-from swarmlab.kubernetes.store_labels import WORKLOAD
-from swarmlab.manager.allocator.networks import OVERLAY, find_network
-from swarmlab.manager.constraint import (
-    DRIVERS,
-    PLATFORM,
-    Constraints,
-    attribute_text,
-    normalize_architecture,
-    unmet_constraints,
-)
-from swarmlab.manager.network_troubles import unreached_nodes
-from swarmlab.manager.scheduler.columns.demand import has_cluster_volumes
-from swarmlab.manager.scheduler.columns.devices import WHOLES, WIDEST
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
-from swarmlab.manager.scheduler.pods.pod_filter import (
-    PODS_ALLOWED,
-    RULE_FILTERS,
-    pod_refusals,
-)
+from swarmlab.formats.kubernetes.rules import POD_LABEL
+from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.plugin import (
     WHOLE,
     Flags,
@@ -42,6 +23,25 @@ from swarmlab.plugin import (
     read_only,
     room_of,
     split_device_request,
+)
+from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
+from swarmlab.scheduling.facts.constraint import (
+    DRIVERS,
+    PLATFORM,
+    Constraints,
+    attribute_text,
+    normalize_architecture,
+    unmet_constraints,
+)
+from swarmlab.scheduling.facts.network_troubles import unreached_nodes
+from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes
+from swarmlab.scheduling.scheduler.columns.devices import WHOLES, WIDEST
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
+from swarmlab.scheduling.scheduler.pods.pod_filter import (
+    PODS_ALLOWED,
+    RULE_FILTERS,
+    pod_refusals,
 )
 
 READY: Final = "ready"

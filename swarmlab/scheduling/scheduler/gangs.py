@@ -6,9 +6,9 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import pod_rules
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Name of the shortage that explains why a gang or a job waits.
 GANG: Final = "gang"

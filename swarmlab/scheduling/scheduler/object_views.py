@@ -5,15 +5,15 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.scheduler.columns.demand import reservation_of
-from swarmlab.manager.scheduler.run_times import run_time
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.plugin import (
     Reservation,
     ServiceView,
     TaskView,
 )
+from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.scheduler.columns.demand import reservation_of
+from swarmlab.scheduling.scheduler.run_times import run_time
 
 
 def to_service_view(service: api.Service) -> ServiceView:

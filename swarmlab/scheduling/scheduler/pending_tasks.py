@@ -13,10 +13,10 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.manager.data_nodes import DATA_NODES
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key
-from swarmlab.manager.task_states import age_key
+from swarmlab.scheduling.facts.data_nodes import DATA_NODES
+from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
 OBSERVED = "swarmlab.observed"

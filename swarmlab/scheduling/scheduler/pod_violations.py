@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL, PodRules
-from swarmlab.manager.scheduler.affinity import to_violation
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR
-from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
-from swarmlab.manager.scheduler.pods.pod_filter import (
+from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules
+from swarmlab.plugin import Ints
+from swarmlab.scheduling.scheduler.affinity import to_violation
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR
+from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
+from swarmlab.scheduling.scheduler.pods.pod_filter import (
     POD_AFFINITY,
     TOPOLOGY_SPREAD,
     BoundSpread,
@@ -24,7 +25,6 @@ from swarmlab.manager.scheduler.pods.pod_filter import (
     format_spread,
     pod_filter,
 )
-from swarmlab.plugin import Ints
 
 #: (filter, reason, domain of each node, number of the workload's pods that should leave each domain)
 _Surplus = tuple[str, str, Ints, Ints]

@@ -16,11 +16,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL
-from swarmlab.manager.scheduler.columns.demand import has_cluster_volumes, to_group
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.filters import resource_capacity
+from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group, Ints
+from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes, to_group
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.filters import resource_capacity
 
 
 class TaskShape:

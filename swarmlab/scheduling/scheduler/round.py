@@ -20,37 +20,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Record
-from swarmlab.manager.data_nodes import list_data_nodes
-from swarmlab.manager.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
-from swarmlab.manager.scheduler.backlog import LEAST_BACKLOG, Backlog
-from swarmlab.manager.scheduler.columns.demand import (
-    choose_units,
-    held_units,
-    is_active,
-    job_of,
-    merge_holdings,
-    occupies_node,
-    to_group,
-)
-from swarmlab.manager.scheduler.columns.devices import DeviceChoice
-from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
-from swarmlab.manager.scheduler.decision_history import (
-    MAX_RECORDS,
-    DecisionHistory,
-    DecisionRecord,
-    LazyDecisionRecord,
-    count_refusals,
-    nearest_refusals,
-    record_placement,
-    refused_rows,
-)
-from swarmlab.manager.scheduler.filters import count_shortages, pending_code, pending_reason
-from swarmlab.manager.scheduler.gangs import GANG, job_shortage, plan_with_gangs
-from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch, group_tasks, to_batches
-from swarmlab.manager.scheduler.pods.pod_batches import merge_steps
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.task_states import UNCHECKED
+from swarmlab.framework.component import Record
 from swarmlab.plugin import (
     Decision,
     Group,
@@ -64,6 +34,36 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
+from swarmlab.scheduling.facts.data_nodes import list_data_nodes
+from swarmlab.scheduling.facts.task_states import UNCHECKED
+from swarmlab.scheduling.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
+from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.scheduling.scheduler.columns.demand import (
+    choose_units,
+    held_units,
+    is_active,
+    job_of,
+    merge_holdings,
+    occupies_node,
+    to_group,
+)
+from swarmlab.scheduling.scheduler.columns.devices import DeviceChoice
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
+from swarmlab.scheduling.scheduler.decision_history import (
+    MAX_RECORDS,
+    DecisionHistory,
+    DecisionRecord,
+    LazyDecisionRecord,
+    count_refusals,
+    nearest_refusals,
+    record_placement,
+    refused_rows,
+)
+from swarmlab.scheduling.scheduler.filters import count_shortages, pending_code, pending_reason
+from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage, plan_with_gangs
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch, group_tasks, to_batches
+from swarmlab.scheduling.scheduler.pods.pod_batches import merge_steps
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"

@@ -16,7 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.framework.component import (
     RETRY_TIMER,
     Effect,
     Event,
@@ -26,12 +26,12 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
-from swarmlab.manager.job_labels import STOPPED
-from swarmlab.manager.moves import MOVE_FROM, is_move, running_since
-from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
-from swarmlab.manager.task_states import has_stopped, is_live
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
 from swarmlab.plugin import AGE_CLASSES, Host, Reservation, RunTimeHistory, RunTimes
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.facts.job_labels import STOPPED
+from swarmlab.scheduling.facts.task_states import has_stopped, is_live
+from swarmlab.scheduling.moves import MOVE_FROM, is_move, running_since
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
 
 #: Kind of the resources. The ids are the same in every cluster, so no object can be created twice.
 RUN_TIMES_KIND = "swarmlab.runtimes"

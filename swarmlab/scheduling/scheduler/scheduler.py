@@ -7,20 +7,17 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.scheduler.affinity_index import AffinityIndex
-from swarmlab.manager.scheduler.backlog import Backlog
-from swarmlab.manager.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns
-from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
-from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED, PendingTasks
-from swarmlab.manager.scheduler.queue.job_plans import reserved_nodes
-from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.scheduler.view_state import SharedViewState
+from swarmlab.framework.component import (
+    CancelTimer,
+    Effect,
+    Event,
+    ProposalQueue,
+    Proposed,
+    Record,
+    SetTimer,
+    TimerFired,
+)
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot, diff_snapshots
 from swarmlab.plugin import (
     NOT_SEARCHED,
     Decision,
@@ -32,10 +29,22 @@ from swarmlab.plugin import (
     by_label,
     choices_of,
 )
-from swarmlab.plugin.hosting.job_placer import JobAttempts, JobState
-from swarmlab.plugin.hosting.job_sizes import SizeModel
-from swarmlab.plugin.hosting.pool import NEVER
-from swarmlab.store import BecameLeader, Committed, Snapshot, diff_snapshots
+from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
+from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
+from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.backlog import Backlog
+from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
+from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
+from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
+from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
+from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
+from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.view_state import SharedViewState
 
 #: {state of a circuit breaker: its event}
 _EVENTS = {"open": "plugin-left-out", "half-open": "plugin-tried", "closed": "plugin-back"}

@@ -11,9 +11,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler import affinity, filters
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.plugin import ClusterView, Group, Ints, ResolvedTerm, level
+from swarmlab.scheduling.scheduler import affinity, filters
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 
 
 class FollowingGroup(NamedTuple):

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.affinity import to_violation
-from swarmlab.manager.task_states import UNCHECKED, age_key, is_live, may_be_running
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import ClusterView, Placement
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import UNCHECKED, age_key, is_live, may_be_running
+from swarmlab.scheduling.scheduler.affinity import to_violation
 
 
 def list_unchecked(snapshot: Snapshot) -> list[api.Task]:

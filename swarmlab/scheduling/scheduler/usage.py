@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import occupies_node, reservations
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import (
     Flags,
     Floats,
@@ -24,7 +24,7 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
 from swarmlab.plugin.nodes import INTERVALS
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservations
 
 #: If no task was ever measured, one task counts as this part (1/100) of a mean node.
 UNKNOWN = 100

@@ -22,22 +22,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.allocator import future_networks
-from swarmlab.manager.scheduler import affinity, filters
-from swarmlab.manager.scheduler.branches import BranchStep, NoteFunction
-from swarmlab.manager.scheduler.columns.demand import group_of_service, occupies_node
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable, with_task_moved
-from swarmlab.manager.scheduler.columns.node_tasks import NodeTaskLists
-from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
-from swarmlab.manager.scheduler.object_views import to_reservation, to_service_view
-from swarmlab.manager.scheduler.pod_violations import find_pod_violations
-from swarmlab.manager.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
-from swarmlab.manager.scheduler.pods.pod_batches import split_batch
-from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests
-from swarmlab.manager.scheduler.tied_groups import find_followers, leave_room, sort_rivals, sort_tied
-from swarmlab.manager.scheduler.unchecked_tasks import find_rule_violations
-from swarmlab.manager.scheduler.usage import PlacementChain, stale_nodes
-from swarmlab.manager.scheduler.view_state import SharedViewState
+from swarmlab.framework.store import Snapshot
+from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import (
     PERCENTILE,
     WINDOW,
@@ -74,8 +60,22 @@ from swarmlab.plugin.hosting.stepwise import StepwiseView
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
 from swarmlab.plugin.views import EqualTargets
-from swarmlab.store import Snapshot
-from swarmlab.store.persistent_map import PersistentMap
+from swarmlab.scheduling.allocator import future_networks
+from swarmlab.scheduling.scheduler import affinity, filters
+from swarmlab.scheduling.scheduler.branches import BranchStep, NoteFunction
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service, occupies_node
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable, with_task_moved
+from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.decision_history import LazyDecisionRecord
+from swarmlab.scheduling.scheduler.object_views import to_reservation, to_service_view
+from swarmlab.scheduling.scheduler.pod_violations import find_pod_violations
+from swarmlab.scheduling.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
+from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
+from swarmlab.scheduling.scheduler.pods.pod_preferences import assumed_requests
+from swarmlab.scheduling.scheduler.tied_groups import find_followers, leave_room, sort_rivals, sort_tied
+from swarmlab.scheduling.scheduler.unchecked_tasks import find_rule_violations
+from swarmlab.scheduling.scheduler.usage import PlacementChain, stale_nodes
+from swarmlab.scheduling.scheduler.view_state import SharedViewState
 
 #: Moves of a branch without any.
 NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()

@@ -7,16 +7,6 @@ from functools import cached_property
 from typing import Generic
 
 from swarmlab import api
-from swarmlab.manager.scheduler.affinity_index import AffinityIndex
-from swarmlab.manager.scheduler.branches import BranchCache, View
-from swarmlab.manager.scheduler.columns.demand import occupies_node
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.columns.node_tasks import NodeTaskLists
-from swarmlab.manager.scheduler.object_views import TaskViewCache, to_service_view
-from swarmlab.manager.scheduler.run_times import load_run_times
-from swarmlab.manager.scheduler.tied_groups import FollowingGroup
-from swarmlab.manager.scheduler.unchecked_tasks import list_unchecked
-from swarmlab.manager.scheduler.usage import BranchUsage, TaskColumns, add_up_usage, measure_usage
 from swarmlab.plugin import (
     Group,
     Host,
@@ -29,6 +19,16 @@ from swarmlab.plugin import (
     TaskView,
 )
 from swarmlab.plugin.views import EqualTargets, ServiceMapping
+from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.branches import BranchCache, View
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.object_views import TaskViewCache, to_service_view
+from swarmlab.scheduling.scheduler.run_times import load_run_times
+from swarmlab.scheduling.scheduler.tied_groups import FollowingGroup
+from swarmlab.scheduling.scheduler.unchecked_tasks import list_unchecked
+from swarmlab.scheduling.scheduler.usage import BranchUsage, TaskColumns, add_up_usage, measure_usage
 
 _SERIALS = itertools.count(1)
 

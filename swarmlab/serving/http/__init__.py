@@ -8,10 +8,10 @@ Gives: HTTP responses. Large ones are encoded in pieces, so that the event loop 
 Never: stores a metric, changes the cluster, or shares a registry between two nodes.
 """
 
-from swarmlab.edges.http.metrics_server import PORT, MetricsServer
-from swarmlab.edges.http.process_metrics import process_metrics
-from swarmlab.edges.http.targets import METRICS_LABEL, MetricsSource, ScrapeTarget, cluster_targets, with_cluster
 from swarmlab.edges.interface_address import bridge_address
+from swarmlab.serving.http.metrics_server import PORT, MetricsServer
+from swarmlab.serving.http.process_metrics import process_metrics
+from swarmlab.serving.http.targets import METRICS_LABEL, MetricsSource, ScrapeTarget, cluster_targets, with_cluster
 
 __all__ = [
     "METRICS_LABEL",

@@ -12,8 +12,8 @@ from prometheus_client.registry import Collector
 from prometheus_client.samples import Sample
 from prometheus_client.utils import floatToGoString
 
-from swarmlab.metrics.openmetrics_writer import MetricFamily, metric_families
-from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
+from swarmlab.framework.metrics.openmetrics_writer import MetricFamily, metric_families
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
 
 T = TypeVar("T")
 

@@ -15,10 +15,10 @@ from importlib import import_module
 from typing import Self
 
 from swarmlab import api
-from swarmlab.edges.http.page_feed import PageFeed
-from swarmlab.edges.http.targets import MetricsSource, ScrapeTarget
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.page import PageSource
+from swarmlab.serving.http.page_feed import PageFeed
+from swarmlab.serving.http.targets import MetricsSource, ScrapeTarget
+from swarmlab.serving.page import PageSource
 
 #: Default port of the metrics of `swarmlab`.
 PORT = 9377
@@ -123,10 +123,10 @@ class MetricsServer:
 
     async def _serve(self) -> None:
         """Import the server in a thread, and serve until the task is cancelled."""
-        await asyncio.to_thread(import_module, "swarmlab.edges.http.routes")
-        from swarmlab.edges.http.access import LOG_KEY, refuse_foreign_names
-        from swarmlab.edges.http.routes import MetricsRoutes
-        from swarmlab.edges.http.server import serve_http
+        await asyncio.to_thread(import_module, "swarmlab.serving.http.routes")
+        from swarmlab.serving.http.access import LOG_KEY, refuse_foreign_names
+        from swarmlab.serving.http.routes import MetricsRoutes
+        from swarmlab.serving.http.server import serve_http
 
         app = MetricsRoutes(self._own, self._targets, self._others, self._page, self.host).application()
         app[LOG_KEY] = self._log_key

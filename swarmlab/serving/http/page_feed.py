@@ -10,8 +10,8 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import LiveClock, cancel_and_wait
-from swarmlab.page import CommitWatch, LiveScene, PageSource, Scene, StrategyPanel, WaitingMoves
-from swarmlab.store import Committed
+from swarmlab.framework.store import Committed
+from swarmlab.serving.page import CommitWatch, LiveScene, PageSource, Scene, StrategyPanel, WaitingMoves
 
 _log = logging.getLogger(__name__)
 
@@ -183,10 +183,10 @@ class PageFeed:
         self, scene: LiveScene, frames: Callable[[], AsyncGenerator[bytes, None]], strategies: Sequence[str]
     ) -> None:
         """Let a process of its own decide for the shadow strategies, and add their panels to the scene."""
-        from swarmlab.process.message_stream import exchange_messages
-        from swarmlab.process.owned_process import Program
+        from swarmlab.framework.process.message_stream import exchange_messages
+        from swarmlab.framework.process.owned_process import Program
 
-        words = "-m", "swarmlab.page.shadow_scene", str(scene.began), *strategies
+        words = "-m", "swarmlab.serving.page.shadow_scene", str(scene.began), *strategies
         try:
             async with aclosing(exchange_messages(Program(words, group="group"), frames())) as messages:
                 async for message in messages:

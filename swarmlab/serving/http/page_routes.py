@@ -10,14 +10,14 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.edges.http.access import is_address, is_loopback, is_own_name, may_read_logs
-from swarmlab.edges.http.page_feed import PageFeed
-from swarmlab.edges.http.server import serve_http
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.page import PageSource, content_policy, encode_scene, page_html, with_nonce
-from swarmlab.process.message_stream import exchange_messages
-from swarmlab.process.owned_process import Program
-from swarmlab.store import Snapshot
+from swarmlab.framework.process.message_stream import exchange_messages
+from swarmlab.framework.process.owned_process import Program
+from swarmlab.framework.store import Snapshot
+from swarmlab.serving.http.access import is_address, is_loopback, is_own_name, may_read_logs
+from swarmlab.serving.http.page_feed import PageFeed
+from swarmlab.serving.http.server import serve_http
+from swarmlab.serving.page import PageSource, content_policy, encode_scene, page_html, with_nonce
 
 #: Seconds without news after which a page gets a sign of life. Proxies and the page notice a lost connection by it.
 SIGN_SECONDS = 15.0

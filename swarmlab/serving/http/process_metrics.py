@@ -3,8 +3,8 @@
 from functools import cache
 from typing import TYPE_CHECKING
 
-from swarmlab.metrics.catalogue import CATALOGUE
-from swarmlab.metrics.registry import Distribution, Labels
+from swarmlab.framework.metrics.catalogue import CATALOGUE
+from swarmlab.framework.metrics.registry import Distribution, Labels
 
 if TYPE_CHECKING:
     from prometheus_client import ProcessCollector

@@ -7,10 +7,10 @@ from itertools import islice
 from aiohttp import web
 
 from swarmlab import api
-from swarmlab.edges.http.exposition import Exporter, yield_between
-from swarmlab.edges.http.page_feed import PageFeed
-from swarmlab.edges.http.page_routes import PageRoutes
-from swarmlab.edges.http.targets import MetricsSource, ScrapeTarget
+from swarmlab.serving.http.exposition import Exporter, yield_between
+from swarmlab.serving.http.page_feed import PageFeed
+from swarmlab.serving.http.page_routes import PageRoutes
+from swarmlab.serving.http.targets import MetricsSource, ScrapeTarget
 
 #: Targets that are encoded before other work has its turn.
 TARGETS = 40

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from swarmlab import api
-from swarmlab.metrics.catalogue import short_cluster_id
-from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.framework.metrics.catalogue import short_cluster_id
+from swarmlab.framework.metrics.registry import MetricsSnapshot
 
 #: Label of a node or its engine with the address of its metrics: "http://HOST:PORT". Without a host, the address from
 #: which the managers see the node.

@@ -7,14 +7,14 @@ Gives: values that the page reads as JSON, and the page as text.
 Never: changes a cluster, or shows secrets, configs, environments, commands, mounts or addresses.
 """
 
-from swarmlab.page.document import content_policy, page_html, with_nonce
-from swarmlab.page.live_scene import CommitWatch, Detail, LiveScene, PageSource
-from swarmlab.page.packed_scene import encode_scene
-from swarmlab.page.placement_history import NodeChange, PlacementChange, PlacementHistory
-from swarmlab.page.recorded_scene import recorded_scene
-from swarmlab.page.scene import Beat, Scene, StrategyPanel, join_scenes, strategy_rule
-from swarmlab.page.scene_recorder import ANSWER_TIME, SceneRecorder
-from swarmlab.page.waiting_moves import WaitingMoves, find_waiting_moves
+from swarmlab.serving.page.document import content_policy, page_html, with_nonce
+from swarmlab.serving.page.live_scene import CommitWatch, Detail, LiveScene, PageSource
+from swarmlab.serving.page.packed_scene import encode_scene
+from swarmlab.serving.page.placement_history import NodeChange, PlacementChange, PlacementHistory
+from swarmlab.serving.page.recorded_scene import recorded_scene
+from swarmlab.serving.page.scene import Beat, Scene, StrategyPanel, join_scenes, strategy_rule
+from swarmlab.serving.page.scene_recorder import ANSWER_TIME, SceneRecorder
+from swarmlab.serving.page.waiting_moves import WaitingMoves, find_waiting_moves
 
 __all__ = [
     "ANSWER_TIME",

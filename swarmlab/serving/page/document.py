@@ -12,8 +12,8 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import quote
 
-from swarmlab.page.packed_scene import encode_scene
-from swarmlab.page.scene import Scene
+from swarmlab.serving.page.packed_scene import encode_scene
+from swarmlab.serving.page.scene import Scene
 
 _FOLDER = Path(__file__).with_name("browser")
 _START_TAG = '<script type="module">'

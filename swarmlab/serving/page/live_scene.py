@@ -7,12 +7,12 @@ from typing import NamedTuple, Protocol, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.meter import NetworkTroubleCache
-from swarmlab.page.network_notices import to_notices
-from swarmlab.page.scene import Beat, PageNode, PageService, Scene, SceneNews, StrategyPanel, forget_before
-from swarmlab.page.scene_recorder import SceneRecorder
-from swarmlab.page.waiting_moves import WaitingMoves
-from swarmlab.store import Committed, Snapshot, diff_snapshots
+from swarmlab.control_plane.manager.meter import NetworkTroubleCache
+from swarmlab.framework.store import Committed, Snapshot, diff_snapshots
+from swarmlab.serving.page.network_notices import to_notices
+from swarmlab.serving.page.scene import Beat, PageNode, PageService, Scene, SceneNews, StrategyPanel, forget_before
+from swarmlab.serving.page.scene_recorder import SceneRecorder
+from swarmlab.serving.page.waiting_moves import WaitingMoves
 
 #: With more changes than this, a scene forgets the older half of them.
 MOST_CHANGES = 4000

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.manager.network_troubles import NetworkTrouble
+from swarmlab.scheduling.facts.network_troubles import NetworkTrouble
 
 #: Troubles that the page gets. One node that is cut off has a trouble with each other node.
 MOST_NOTICES = 100

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
-from swarmlab.page.scene import PageNode, Scene, StrategyPanel
+from swarmlab.serving.page.scene import PageNode, Scene, StrategyPanel
 
 #: The number of a node, for the slot after the last one; or the end of a slot's name with the number of its node.
 _Place = int | tuple[str, int]

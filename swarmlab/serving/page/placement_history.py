@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
-from swarmlab.manager.job_labels import has_slot_number
-from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON
-from swarmlab.manager.node_availability import shown_availability
-from swarmlab.manager.rebalancer.state import find_move_of
-from swarmlab.manager.service_health import is_pod
-from swarmlab.store import Committed, Snapshot
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.scheduling.facts.job_labels import has_slot_number
+from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.service_health import is_pod
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON
+from swarmlab.scheduling.rebalancer.state import find_move_of
 
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 #: With more nodes, the reason of a placement does not compare the node with all others.

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
-from swarmlab.page.scene import Scene, strategy_rule
-from swarmlab.page.scene_recorder import SceneRecorder
-from swarmlab.store import Committed, Snapshot, apply_entry, diff_snapshots
+from swarmlab.control_plane.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
+from swarmlab.framework.store import Committed, Snapshot, apply_entry, diff_snapshots
+from swarmlab.serving.page.scene import Scene, strategy_rule
+from swarmlab.serving.page.scene_recorder import SceneRecorder
 
 
 def recorded_scene(frames: Iterable[AnyFrame]) -> Scene:

@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.page.network_notices import NetworkNotices
-from swarmlab.page.service_troubles import ServiceTrouble
-from swarmlab.page.waiting_moves import WaitingMoves
+from swarmlab.serving.page.network_notices import NetworkNotices
+from swarmlab.serving.page.service_troubles import ServiceTrouble
+from swarmlab.serving.page.waiting_moves import WaitingMoves
 
 
 class PageNode(api.Value, frozen=True, kw_only=True):

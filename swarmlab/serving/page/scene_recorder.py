@@ -9,12 +9,13 @@ from swarmlab import api
 from swarmlab.api.images import without_digest
 from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.kubernetes.workloads import IMAGE
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.rebalancer.triggers import NodeArrivals
-from swarmlab.page.placement_history import NOT_SCHEDULED, NodeChange, PlacementChange, PlacementHistory
-from swarmlab.page.scene import (
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.formats.kubernetes.workloads import IMAGE
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.triggers import NodeArrivals
+from swarmlab.serving.page.placement_history import NOT_SCHEDULED, NodeChange, PlacementChange, PlacementHistory
+from swarmlab.serving.page.scene import (
     Beat,
     PageNode,
     PageService,
@@ -25,8 +26,7 @@ from swarmlab.page.scene import (
     forget_before,
     slots_by_state,
 )
-from swarmlab.page.service_troubles import TroubleTracker
-from swarmlab.store import Committed, Snapshot
+from swarmlab.serving.page.service_troubles import TroubleTracker
 
 #: A node that got no task within this time after it came stays empty.
 ANSWER_TIME = api.SECOND

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from swarmlab import api
-from swarmlab.manager.service_health import START, ServiceProblem, find_problems
-from swarmlab.page.placement_history import FAILED, PlacementHistory, slot_label
-from swarmlab.store import Committed
+from swarmlab.framework.store import Committed
+from swarmlab.scheduling.facts.service_health import START, ServiceProblem, find_problems
+from swarmlab.serving.page.placement_history import FAILED, PlacementHistory, slot_label
 
 #: A service is looked at again after this time for each of its tasks, but not before `SOON`.
 PER_TASK = 2 * api.MILLISECOND

@@ -7,12 +7,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.meter import NodeLoads
-from swarmlab.manager.meter.latest_usage import LatestUsage
-from swarmlab.manager.mirrored_moves import repeat_settings
-from swarmlab.manager.moves import REBALANCER_STATE
-from swarmlab.manager.rebalancer.state import EXTENSION_ID
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.manager.meter import NodeLoads
+from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
+from swarmlab.control_plane.recording.frames import (
     AnyFrame,
     CommitFrame,
     SnapshotChunk,
@@ -21,13 +18,16 @@ from swarmlab.manager.recording.frames import (
     decode_frame,
     snapshot_of,
 )
-from swarmlab.manager.simulated_pods import repeat_pod
-from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
-from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.control_plane.virtual.mirrored_moves import repeat_settings
+from swarmlab.control_plane.virtual.simulated_pods import repeat_pod
+from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, VirtualCluster
+from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.framework.process.message_socket import MessageSocket, time_limit
+from swarmlab.framework.store import Snapshot, apply_entry
+from swarmlab.framework.store.codec import count_objects
 from swarmlab.plugin import parse_choice
-from swarmlab.process.message_socket import MessageSocket, time_limit
-from swarmlab.store import Snapshot, apply_entry
-from swarmlab.store.codec import count_objects
+from swarmlab.scheduling.moves import REBALANCER_STATE
+from swarmlab.scheduling.rebalancer.state import EXTENSION_ID
 
 #: Longest time between two looks at the clock.
 _PERIOD_SECONDS = 0.25

@@ -1,6 +1,6 @@
 """The panels of shadow strategies on the page.
 
-`python -m swarmlab.page.shadow_scene BEGAN STRATEGY...` reads the frames of a manager, and sends changes of panels as
+`python -m swarmlab.serving.page.shadow_scene BEGAN STRATEGY...` reads the frames of a manager, and sends changes of panels as
 JSON: the number of the strategy and the panel.
 """
 
@@ -10,11 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.virtual_cluster import VirtualCluster
-from swarmlab.page.scene import StrategyPanel, strategy_rule
-from swarmlab.page.scene_recorder import SceneRecorder
-from swarmlab.page.shadow_cluster import ShadowClusters, read_frames
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.serving.page.scene import StrategyPanel, strategy_rule
+from swarmlab.serving.page.scene_recorder import SceneRecorder
+from swarmlab.serving.page.shadow_cluster import ShadowClusters, read_frames
 
 #: A node that came is called empty for good after this time.
 _PATIENCE = api.seconds(10)

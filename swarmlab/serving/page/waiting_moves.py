@@ -1,15 +1,15 @@
 """Moves that wait for approval: those of `swarmlab rebalance plan` that the rebalancer does not make by itself."""
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.settings import AUTO, PLAN
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.plan_execution import UNDER_WAY
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN
+from swarmlab.scheduling.rebalancer.state import load_state
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 
 #: Moves of a plan that the page gets.
 MOST_MOVES = 100

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue, RandomDuration
-from swarmlab.node import RaftSnapshot, RaftWrite, RecoveredState
-from swarmlab.node.ports import Done
+from swarmlab.control_plane.node import RaftSnapshot, RaftWrite, RecoveredState
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration
 
 
 class DiskModel(api.Value, frozen=True, kw_only=True):

@@ -4,10 +4,10 @@ import random
 from collections.abc import Callable
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue, RandomDuration, bernoulli
-from swarmlab.node import MessageOrigin, RaftSnapshot, Replica
-from swarmlab.raft import Message, MessageKind, RaftId
-from swarmlab.raft.codec import decode_message, encode_message
+from swarmlab.control_plane.node import MessageOrigin, RaftSnapshot, Replica
+from swarmlab.control_plane.raft import Message, MessageKind, RaftId
+from swarmlab.control_plane.raft.codec import decode_message, encode_message
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration, bernoulli
 
 
 class ManagerNetworkModel(api.Value, frozen=True, kw_only=True):

@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component.virtual_time import EventQueue
-from swarmlab.node import (
+from swarmlab.control_plane.node import (
     JoinResult,
     Manager,
     RaftMember,
@@ -21,12 +20,13 @@ from swarmlab.node import (
     first_manager_state,
     joining_manager_state,
 )
-from swarmlab.raft import RaftId
+from swarmlab.control_plane.raft import RaftId
+from swarmlab.framework.component.virtual_time import EventQueue
+from swarmlab.framework.store import Committed, Proposer, Snapshot, diff_snapshots
 from swarmlab.sim.checkers import InvariantViolation
 from swarmlab.sim.managers.disk import DiskModel, SimDisk
 from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
 from swarmlab.sim.worker_network import SimManager
-from swarmlab.store import Committed, Proposer, Snapshot, diff_snapshots
 
 #: Time in which a group with a quorum elects a leader after any fault.
 ELECTION_TIMEOUT = api.seconds(60)

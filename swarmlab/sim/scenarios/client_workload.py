@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component.virtual_time import EventQueue, RandomDuration
-from swarmlab.manager.controlapi import (
+from swarmlab.control_plane.manager.controlapi import (
     create_config,
     create_service,
     remove_config,
@@ -18,11 +17,12 @@ from swarmlab.manager.controlapi import (
     update_config,
     update_service,
 )
-from swarmlab.node.decision_core import Request
+from swarmlab.control_plane.node.decision_core import Request
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.managers.replicated_managers import ReplicatedManager, ReplicatedManagers
 from swarmlab.sim.scenarios.linearizability import Operation, OperationKind, check_history
-from swarmlab.store import Committed, Snapshot
 
 #: Time after which a client gives up a request.
 REQUEST_TIMEOUT = api.seconds(5)

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.manager.rebalancer import load_state
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.rebalancer import load_state
 from swarmlab.sim.checkers import convergence_errors, hostname, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimWorker
 from swarmlab.sim.scenarios.scenario import Expectation
-from swarmlab.store import Snapshot
 
 #: Time without commits after which a cluster can count as converged.
 QUIET = api.Duration(60 * api.SECOND)

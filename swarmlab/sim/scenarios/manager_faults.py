@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.manager.controlapi import update_node
+from swarmlab.control_plane.manager.controlapi import update_node
+from swarmlab.framework.store import Snapshot
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.managers.disk import DiskModel
 from swarmlab.sim.managers.replicated_managers import ReplicatedManagers, manager_node
 from swarmlab.sim.scenarios.scenario_loader import FAILS, STALLS, Partition, has_sides, parse_disk_delay
-from swarmlab.store import Snapshot
 
 #: Error of a failing disk.
 FULL = "no space left on device"

@@ -13,7 +13,7 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_bytes, parse_cpus, parse_duration, parse_generic_resources
-from swarmlab.component.virtual_time import RandomDuration
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.sim.cluster import CommitModel
 from swarmlab.sim.executor import ExecutorModel, TaskModel
 from swarmlab.sim.worker_network import NetworkModel
@@ -419,7 +419,7 @@ class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
 
         Raises `InvalidSpec` if a duration is invalid, a probability is not from 0 to 1, or a number is negative.
         """
-        from swarmlab.node import ReplicaConfig
+        from swarmlab.control_plane.node import ReplicaConfig
         from swarmlab.sim.managers.disk import DiskModel
         from swarmlab.sim.managers.manager_network import ManagerNetworkModel
         from swarmlab.sim.managers.replicated_managers import GroupModel

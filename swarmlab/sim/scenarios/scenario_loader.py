@@ -15,9 +15,9 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_bytes, parse_duration
 from swarmlab.api.validation import check_service_spec
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.rebalancer.settings import RebalancerSettings, with_settings
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, with_settings
 from swarmlab.sim.scenarios.scenario import (
     EventEntry,
     Expectation,

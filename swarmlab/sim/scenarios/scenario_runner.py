@@ -13,24 +13,30 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_bytes, parse_duration
-from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.manager.controlapi import create_service, remove_node, remove_service, update_node, update_service
-from swarmlab.manager.move_obstacles import SETTING_PREFIX, MoveObstacles, ObstacleCounter
-from swarmlab.manager.proof_counts import ProofCounter
-from swarmlab.manager.rebalancer import configure, pause, resume
-from swarmlab.manager.rebalancer.settings import AUTO
-from swarmlab.manager.simulation import find_settings, load_simulation_host
-from swarmlab.manager.task_states import waits_for_room
+from swarmlab.control_plane.manager.controlapi import (
+    create_service,
+    remove_node,
+    remove_service,
+    update_node,
+    update_service,
+)
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX, MoveObstacles, ObstacleCounter
+from swarmlab.control_plane.virtual.proof_counts import ProofCounter
+from swarmlab.control_plane.virtual.simulation import find_settings, load_simulation_host
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
 from swarmlab.plugin.hosting.loading import DEFAULT_ALIASES, DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.python_arguments import PathArgument, StrategyArgument, to_path, to_strategy
+from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.rebalancer import configure, pause, resume
+from swarmlab.scheduling.rebalancer.settings import AUTO
 from swarmlab.sim.checkers import InvariantViolation, is_running, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.scenarios.expectations import failed_expectations, find_service
 from swarmlab.sim.scenarios.scenario import EventEntry, Expectation, NodeEntry, Scenario, ServiceEntry
 from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS, PLANNED, has_sides, load_scenario
-from swarmlab.store import Committed, Snapshot
 
 if TYPE_CHECKING:
     from swarmlab.sim.scenarios.client_workload import ClientWorkload

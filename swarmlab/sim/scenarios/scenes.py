@@ -6,15 +6,15 @@ from pathlib import Path
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.manager.simulation import load_simulation_host
-from swarmlab.page import ANSWER_TIME, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
+from swarmlab.control_plane.virtual.simulation import load_simulation_host
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.serving.page import ANSWER_TIME, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.scenarios.scenario import Scenario
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
 from swarmlab.sim.scenarios.scenario_runner import DEPLOY_AFTER, play_scenario
-from swarmlab.store import Committed
 
 #: The story that the page tells while a cluster has no services.
 STORY = Path(__file__).with_name("rejoin.yml")

@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Generic, TypeVar
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EventQueue
+from swarmlab.framework.component.virtual_time import EventQueue
 
 T = TypeVar("T")
 

@@ -11,13 +11,18 @@ from typing import Any, Protocol, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.ca import Identity
-from swarmlab.ca.certificate_records import check_member, new_node, with_renewal_request
-from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalRequested, RenewalScheduler, Renewed
-from swarmlab.component import CancelTimer, Event, Propose, Proposed, SetTimer, TimerFired
-from swarmlab.component.virtual_time import EventQueue, Timers
-from swarmlab.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
-from swarmlab.node import (
+from swarmlab.control_plane.ca import Identity
+from swarmlab.control_plane.ca.certificate_records import check_member, new_node, with_renewal_request
+from swarmlab.control_plane.ca.renewal import (
+    NodeReceived,
+    Renew,
+    RenewalFailed,
+    RenewalRequested,
+    RenewalScheduler,
+    Renewed,
+)
+from swarmlab.control_plane.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
+from swarmlab.control_plane.node import (
     JoinResult,
     MemberLifecycle,
     MemberStart,
@@ -28,11 +33,13 @@ from swarmlab.node import (
     ReplicaConfig,
     ReplicaStatus,
 )
-from swarmlab.raft import RaftId
+from swarmlab.control_plane.raft import RaftId
+from swarmlab.framework.component import CancelTimer, Event, Propose, Proposed, SetTimer, TimerFired
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
+from swarmlab.framework.store import BecameLeader, Committed, Store
 from swarmlab.sim.managers.manager_network import ManagerNetwork
 from swarmlab.sim.soak.coroutines import CoroutineTask, SimFlag, SimFuture, sleep
 from swarmlab.sim.soak.state_directory import DirectoryContent, SimCredentials, SimLogFile, SimStateDirectory
-from swarmlab.store import BecameLeader, Committed, Store
 
 T = TypeVar("T")
 

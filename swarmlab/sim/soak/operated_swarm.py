@@ -5,10 +5,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.ca import Identity
-from swarmlab.component.virtual_time import EventQueue, RandomDuration
-from swarmlab.manager.bootstrap import accepted_node, bootstrap_cluster
-from swarmlab.node import (
+from swarmlab.control_plane.ca import Identity
+from swarmlab.control_plane.manager.bootstrap import accepted_node, bootstrap_cluster
+from swarmlab.control_plane.node import (
     MemberList,
     MemberStart,
     NodeRecord,
@@ -17,14 +16,15 @@ from swarmlab.node import (
     ReplicaConfig,
     first_manager_state,
 )
-from swarmlab.raft import ConfState, EntryKind, RaftId
-from swarmlab.raft.codec import decode_change
-from swarmlab.raft.membership import apply_change
+from swarmlab.control_plane.raft import ConfState, EntryKind, RaftId
+from swarmlab.control_plane.raft.codec import decode_change
+from swarmlab.control_plane.raft.membership import apply_change
+from swarmlab.framework.component.virtual_time import EventQueue, RandomDuration
+from swarmlab.framework.store import Committed, ImmediateProposer, Snapshot, Store, diff_snapshots
 from swarmlab.sim.checkers import InvariantViolation
 from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
 from swarmlab.sim.soak.node_process import SimNodeProcess, SimRaftManager
 from swarmlab.sim.soak.state_directory import DirectoryContent, SimCredentials
-from swarmlab.store import Committed, ImmediateProposer, Snapshot, Store, diff_snapshots
 
 #: Events in a second. Two managers that answer each other without a pause have a thousand.
 MAX_EVENT_RATE = 950

@@ -1,9 +1,9 @@
 """Expectations of an operated swarm: when it has to take a write, when a node is healed, and when it may need help."""
 
 from swarmlab import api
-from swarmlab.node import RecoveredState
-from swarmlab.node.node_lifecycle import DEMOTION_WAITS
-from swarmlab.raft import RaftId
+from swarmlab.control_plane.node import RecoveredState
+from swarmlab.control_plane.node.node_lifecycle import DEMOTION_WAITS
+from swarmlab.control_plane.raft import RaftId
 from swarmlab.sim.soak.node_process import NO_SESSION
 from swarmlab.sim.soak.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of, unlock_key_of
 

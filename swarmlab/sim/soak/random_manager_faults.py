@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.component import derived_rng
+from swarmlab.framework.component import derived_rng
 from swarmlab.plugin import Host
 from swarmlab.sim.scenarios.scenario import (
     EventEntry,

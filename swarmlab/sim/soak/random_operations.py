@@ -34,10 +34,10 @@ from traceback import extract_tb
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import derived_rng
-from swarmlab.manager.controlapi import remove_node, update_cluster, update_node
-from swarmlab.node import ReplicaConfig
-from swarmlab.node.node_lifecycle import DEMOTION_WAITS
+from swarmlab.control_plane.manager.controlapi import remove_node, update_cluster, update_node
+from swarmlab.control_plane.node import ReplicaConfig
+from swarmlab.control_plane.node.node_lifecycle import DEMOTION_WAITS
+from swarmlab.framework.component import derived_rng
 from swarmlab.sim.checkers import InvariantViolation
 from swarmlab.sim.soak.node_process import SimRaftManager
 from swarmlab.sim.soak.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of

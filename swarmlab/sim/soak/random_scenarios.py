@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import yaml
 
-from swarmlab.component import derived_rng
+from swarmlab.framework.component import derived_rng
 from swarmlab.sim.scenarios.scenario import (
     EventEntry,
     Expectation,

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.ca import Identity
-from swarmlab.component.virtual_time import EventQueue
-from swarmlab.node import NodeRecord, RaftSnapshot, RaftWrite, RecoveredState
-from swarmlab.node.ports import Done
+from swarmlab.control_plane.ca import Identity
+from swarmlab.control_plane.node import NodeRecord, RaftSnapshot, RaftWrite, RecoveredState
+from swarmlab.control_plane.node.ports import Done
+from swarmlab.framework.component.virtual_time import EventQueue
 from swarmlab.sim.managers.disk import apply_snapshot, apply_write
 
 #: Duration of a write to the log.

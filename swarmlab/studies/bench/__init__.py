@@ -10,8 +10,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from swarmlab.bench.rebalance import rebalance_bench
-    from swarmlab.bench.scheduler import scheduler_bench
+    from swarmlab.studies.bench.rebalance import rebalance_bench
+    from swarmlab.studies.bench.scheduler import scheduler_bench
 
 __all__ = ["rebalance_bench", "scheduler_bench"]
 

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 from itertools import pairwise
 
 from swarmlab import api
-from swarmlab.bench.processes import BenchProcess, BenchProcesses
 from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.processes import BenchProcess, BenchProcesses
 
 #: Time limit until the whole cluster is ready.
 READY_SECONDS = 120.0

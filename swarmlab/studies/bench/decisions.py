@@ -7,14 +7,14 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.cluster import BenchCluster, ProgressCallback, connect, idle_service
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.ports.request_bench import CLIENTS, KEPT, request_service, send_requests, wait_for_port
-from swarmlab.bench.processes import LOWEST, BenchProcess, BenchProcesses
-from swarmlab.component import derived_rng
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 from swarmlab.edges.scratch import scratch_directory
-from swarmlab.executors.task_ports import free_port
+from swarmlab.framework.component import derived_rng
+from swarmlab.own_cluster.executors.task_ports import free_port
+from swarmlab.studies.bench.cluster import BenchCluster, ProgressCallback, connect, idle_service
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.ports.request_bench import CLIENTS, KEPT, request_service, send_requests, wait_for_port
+from swarmlab.studies.bench.processes import LOWEST, BenchProcess, BenchProcesses
 
 #: Time after the start of the clients until the measurement, and after their end until the next one.
 PAUSE_SECONDS = 1.0

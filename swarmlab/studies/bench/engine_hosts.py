@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Self
 
-from swarmlab.bench.ports.hosts import (
+from swarmlab.studies.bench.ports.hosts import (
     NETWORK,
     ROUTER,
     NetworkHost,

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.hosts import STOP_SECONDS, NetworkHost
 from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.hosts import STOP_SECONDS, NetworkHost
 
 #: The command of this version.
 SWARMLAB = (sys.executable, "-P", "-m", "swarmlab")

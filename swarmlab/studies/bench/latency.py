@@ -5,7 +5,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.store import Committed
+from swarmlab.framework.store import Committed
 
 
 def latencies(seconds: Sequence[float]) -> Mapping[str, float]:

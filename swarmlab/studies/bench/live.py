@@ -7,9 +7,9 @@ from typing import Any
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.bench.cluster import BenchCluster, ProgressCallback, connect, idle_service
-from swarmlab.bench.processes import BenchProcesses, cpu_seconds
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.studies.bench.cluster import BenchCluster, ProgressCallback, connect, idle_service
+from swarmlab.studies.bench.processes import BenchProcesses, cpu_seconds
 
 #: Default Raft tick of managers.
 TICK_MS = 1000

@@ -1,4 +1,4 @@
-"""Process of a node: `python -m swarmlab.bench.manager_process DIR TICK_MS EXECUTOR`."""
+"""Process of a node: `python -m swarmlab.studies.bench.manager_process DIR TICK_MS EXECUTOR`."""
 
 import asyncio
 import sys
@@ -13,17 +13,17 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.bench.latency import StateTimes
-from swarmlab.bench.processes import Command, serve_commands
-from swarmlab.bench.scrape import SteadyDecisions
-from swarmlab.bench.write_load import config_spec, measure_writers
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.daemon.manager_runner import ManagerRunner
+from swarmlab.control_plane.manager.controlapi import create_config
 from swarmlab.edges import log_output
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.time_slice import shorten_time_slice
-from swarmlab.manager.controlapi import create_config
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.daemon.manager_runner import ManagerRunner
+from swarmlab.studies.bench.latency import StateTimes
+from swarmlab.studies.bench.processes import Command, serve_commands
+from swarmlab.studies.bench.scrape import SteadyDecisions
+from swarmlab.studies.bench.write_load import config_spec, measure_writers
 
 #: Polling interval for changes of the cluster.
 POLL_SECONDS = 0.02

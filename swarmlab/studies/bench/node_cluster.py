@@ -5,10 +5,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from swarmlab.bench.engine_hosts import EngineHosts
-from swarmlab.bench.host_node import SWARMLAB, HostNode
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts
+from swarmlab.studies.bench.engine_hosts import EngineHosts
+from swarmlab.studies.bench.host_node import SWARMLAB, HostNode
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts
 
 H = TypeVar("H", bound=NetworkHosts[Any])
 

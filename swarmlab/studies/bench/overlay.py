@@ -14,12 +14,19 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster, TaskContainer
-from swarmlab.bench.overlay_change import measure_change
-from swarmlab.bench.overlay_load import CLIENT_FLAGS, IDLE, WEB_SERVER, find_virtual_address, send_load, to_monotonic
-from swarmlab.bench.polling import wait_until
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster, TaskContainer
+from swarmlab.studies.bench.overlay_change import measure_change
+from swarmlab.studies.bench.overlay_load import (
+    CLIENT_FLAGS,
+    IDLE,
+    WEB_SERVER,
+    find_virtual_address,
+    send_load,
+    to_monotonic,
+)
+from swarmlab.studies.bench.polling import wait_until
 
 CASES = ("traffic", "new-task", "change")
 PROGRAMS = ("iperf3", "wrk", "haproxy")

@@ -16,11 +16,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, find_tool, run_tool
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.overlay.host import machine_id
-from swarmlab.overlay.process import OverlayProcess
-from swarmlab.overlay.state import OverlaySite
+from swarmlab.own_cluster.overlay.host import machine_id
+from swarmlab.own_cluster.overlay.process import OverlayProcess
+from swarmlab.own_cluster.overlay.state import OverlaySite
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts, find_tool, run_tool
 
 _NODES, _CHANGES = 50, 60
 #: Pause between two changes, so that they also meet the regular comparison with the kernel.

@@ -5,12 +5,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
 
-from swarmlab.bench.engine_hosts import EngineHosts
-from swarmlab.bench.node_cluster import NodeCluster, TaskContainer
-from swarmlab.bench.ports import connection_load
-from swarmlab.bench.ports.hosts import find_tool
-from swarmlab.bench.ports.hosts_cluster import ANSWER_SECONDS, LoadRun, start_clients
-from swarmlab.process.message_socket import MessageSocket
+from swarmlab.framework.process.message_socket import MessageSocket
+from swarmlab.studies.bench.engine_hosts import EngineHosts
+from swarmlab.studies.bench.node_cluster import NodeCluster, TaskContainer
+from swarmlab.studies.bench.ports import connection_load
+from swarmlab.studies.bench.ports.hosts import find_tool
+from swarmlab.studies.bench.ports.hosts_cluster import ANSWER_SECONDS, LoadRun, start_clients
 
 _HAPROXY = """global
   nbthread 1

@@ -5,16 +5,16 @@ import time
 from contextlib import AsyncExitStack
 from typing import Any
 
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.processes import BenchProcesses
-from swarmlab.bench.scheduler import NOW
-from swarmlab.bench.scrape import SteadyDecisions
-from swarmlab.edges.http import MetricsServer, MetricsSource
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
-from swarmlab.page import Detail, PageSource, find_waiting_moves
+from swarmlab.framework.store import Store
 from swarmlab.plugin import Host, with_default_plugins
-from swarmlab.store import Store
+from swarmlab.serving.http import MetricsServer, MetricsSource
+from swarmlab.serving.page import Detail, PageSource, find_waiting_moves
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.processes import BenchProcesses
+from swarmlab.studies.bench.scheduler import NOW
+from swarmlab.studies.bench.scrape import SteadyDecisions
 
 #: Time for which the pages are open while nothing happens.
 QUIET_SECONDS = 5.0

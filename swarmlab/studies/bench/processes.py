@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, Self
 
 from swarmlab import api
-from swarmlab.process.message_socket import connect_owner
-from swarmlab.process.message_stream import MessageStream, RunningProgram
-from swarmlab.process.owned_process import Program
-from swarmlab.process.resources import read_peak_memory
+from swarmlab.framework.process.message_socket import connect_owner
+from swarmlab.framework.process.message_stream import MessageStream, RunningProgram
+from swarmlab.framework.process.owned_process import Program
+from swarmlab.framework.process.resources import read_peak_memory
 
 #: Executes a command with its arguments, and returns plain values.
 Command = Callable[..., Awaitable[Mapping[str, Any]]]
@@ -159,7 +159,7 @@ class BenchProcesses:
         scratch.mkdir(mode=0o700, exist_ok=True)
         log = folder.with_suffix(".log")
         program = Program(
-            ("-m", f"swarmlab.bench.{module}", *map(str, words)),
+            ("-m", f"swarmlab.studies.bench.{module}", *map(str, words)),
             # Temporary files of a killed process are removed with the benchmark's directory.
             environment=os.environ | {"TMPDIR": str(scratch)},
             log=log,

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.bench.cluster import SOCKET, BenchCluster, ProgressCallback, connect, idle_service
-from swarmlab.bench.processes import BenchProcess, BenchProcesses, cpu_seconds
-from swarmlab.bench.write_load import WriteLoad, measure_control_calls
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.studies.bench.cluster import SOCKET, BenchCluster, ProgressCallback, connect, idle_service
+from swarmlab.studies.bench.processes import BenchProcess, BenchProcesses, cpu_seconds
+from swarmlab.studies.bench.write_load import WriteLoad, measure_control_calls
 
 #: Writing time before a leader is killed, and after the next one leads.
 BEFORE_SECONDS, AFTER_SECONDS = 1.0, 2.0

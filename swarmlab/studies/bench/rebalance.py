@@ -7,11 +7,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
-from swarmlab.component import GarbageCollectionPaused, derived_rng
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
+from swarmlab.framework.process.resources import read_peak_memory
 from swarmlab.plugin import Host, Trigger, with_default_plugins
-from swarmlab.process.resources import read_peak_memory
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.studies.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
 
 
 def rebalance_bench(

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.control_plane.manager.meter import ManagerMeter
+from swarmlab.framework.component import (
     CancelTimer,
     Component,
     ComponentRunner,
@@ -20,14 +21,13 @@ from swarmlab.component import (
     SetTimer,
     derived_rng,
 )
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.manager.meter import ManagerMeter
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.manager.scheduler import Scheduler
+from swarmlab.framework.process.resources import read_peak_memory
+from swarmlab.framework.store import BecameLeader, ImmediateProposer, ProposalResult, Store
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.process.resources import read_peak_memory
-from swarmlab.store import BecameLeader, ImmediateProposer, ProposalResult, Store
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.scheduling.rebalancer import Rebalancer
+from swarmlab.scheduling.scheduler import Scheduler
 
 #: Fixed time of the cluster. Durations are measured with the real clock.
 NOW = api.Instant(1_000_000_000_000_000_000)

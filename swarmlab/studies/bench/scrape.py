@@ -9,15 +9,15 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.processes import BenchProcesses
-from swarmlab.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
-from swarmlab.bench.solver_load import light_service
-from swarmlab.component import derived_rng
-from swarmlab.edges.http import MetricsServer, MetricsSource
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.framework.component import derived_rng
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.serving.http import MetricsServer, MetricsSource
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.processes import BenchProcesses
+from swarmlab.studies.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
+from swarmlab.studies.bench.solver_load import light_service
 
 #: Interval between decisions.
 DECISION_INTERVAL_SECONDS = 0.02

@@ -1,4 +1,4 @@
-"""Process that scrapes metrics like Prometheus: `python -m swarmlab.bench.scraper_process`."""
+"""Process that scrapes metrics like Prometheus: `python -m swarmlab.studies.bench.scraper_process`."""
 
 import asyncio
 import json
@@ -10,8 +10,8 @@ from typing import Any
 import aiohttp
 
 from swarmlab import api
-from swarmlab.bench.processes import serve_commands
 from swarmlab.edges import log_output
+from swarmlab.studies.bench.processes import serve_commands
 
 #: Accept header of Prometheus 3.
 ACCEPT = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,text/plain;version=0.0.4;q=0.3"

@@ -7,16 +7,16 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.scheduler import MIB, synthetic_node
-from swarmlab.component import derived_rng
+from swarmlab.control_plane.manager.controlapi import create_service
+from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, bootstrap_cluster
+from swarmlab.control_plane.node.decision_core import Request
 from swarmlab.edges.loop_driver import LiveClock
-from swarmlab.manager.controlapi import create_service
-from swarmlab.node import Manager, ManagerConfig, Ports, bootstrap_cluster
-from swarmlab.node.decision_core import Request
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.store import ImmediateProposer
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.serving.shadow_runner import ShadowRunner
-from swarmlab.store import ImmediateProposer
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.scheduler import MIB, synthetic_node
 
 #: Pause between two decisions, in which the event loop completes other work.
 PAUSE = 0.001

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.scheduler import MIB, BenchScheduler, pending_task, synthetic_node, synthetic_service
-from swarmlab.component import derived_rng
+from swarmlab.framework.component import derived_rng
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.scheduler import MIB, BenchScheduler, pending_task, synthetic_node, synthetic_service
 
 #: Batch that keeps the solver busy: with different services and nodes, an optimal load is hard to prove.
 HARD_SERVICES, HARD_TASKS = 8, 9

@@ -1,4 +1,4 @@
-"""Process with many workers: `python -m swarmlab.bench.worker_process DIR FIRST COUNT`.
+"""Process with many workers: `python -m swarmlab.studies.bench.worker_process DIR FIRST COUNT`.
 
 Each worker has its own certificate, connection, session, disk and simulated executor. They share only the process.
 """
@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.processes import serve_commands
-from swarmlab.daemon.executors import choose_executor
-from swarmlab.daemon.process_context import ProcessContext
-from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
 from swarmlab.edges import log_output
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.security_config import SecurityConfig
+from swarmlab.own_cluster.daemon.executors import choose_executor
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
+from swarmlab.own_cluster.daemon.worker_runner import WorkerMembership, WorkerRunner
+from swarmlab.studies.bench.processes import serve_commands
 
 #: Maximum number of concurrent joins.
 _MAX_JOINS = 8

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from swarmlab import api
-from swarmlab.bench.latency import latencies
 from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.latency import latencies
 
 #: Share of the time for the warm-up, which is not counted.
 _WARM_UP = 0.1

@@ -14,11 +14,11 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.component import GarbageCollectionPaused, derived_rng
+from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
+from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.plugin import WHOLE, Floats, Ints
-from swarmlab.reproduce.filling import FillingCluster
-from swarmlab.reproduce.openb_experiment import policy_of
-from swarmlab.traces import TaskKind, TraceMachine
+from swarmlab.studies.reproduce.filling import FillingCluster
+from swarmlab.studies.reproduce.openb_experiment import policy_of
 
 #: Capacity of a bin, number of items, and number of instances in the publication.
 CAPACITY, ITEMS, INSTANCES = 100, 5000, 5

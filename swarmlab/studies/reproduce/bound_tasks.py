@@ -16,18 +16,18 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.candidate_process import open_catalog
-from swarmlab.experiment.runs import CandidateLimits, Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.scheduler.columns.demand import occupies_node
-from swarmlab.manager.simulation import CommittingCluster
+from swarmlab.control_plane.virtual.simulation import CommittingCluster
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.candidate_process import open_catalog
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.traces.transforms import TASK_SERVICE
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import load_strategy_class
-from swarmlab.reproduce.machine_bound import can_hold, content_rows, find_prices
-from swarmlab.store import Committed
-from swarmlab.traces import Trace
-from swarmlab.traces.sources import open_machines, open_trace
-from swarmlab.traces.transforms import TASK_SERVICE
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.studies.reproduce.machine_bound import can_hold, content_rows, find_prices
 
 #: Longest time from the arrival of a task to its placement.
 LONGEST_WAIT = api.seconds(10)

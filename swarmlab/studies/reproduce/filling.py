@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.experiment.players.trace_objects import node_of, service_spec
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.framework.store import ImmediateProposer, Store
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec
+from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.plugin import Host
-from swarmlab.store import ImmediateProposer, Store
-from swarmlab.traces import TaskKind, TraceMachine
+from swarmlab.scheduling.scheduler import SchedulerColumns
 
 #: Fixed time of the experiment. No decision depends on it.
 NOW = api.Instant(1_000_000_000_000_000_000)

@@ -5,11 +5,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.experiment.ab.intervals import mean_interval
-from swarmlab.reproduce import bin_packing, bound_tasks, openb_experiment
-from swarmlab.reproduce.openb_ceiling import find_ceiling
-from swarmlab.reproduce.unused_room import UnusedRoom
-from swarmlab.traces.formats.openb import MACHINES, TASKS, read_machines, read_tasks
+from swarmlab.laboratory.ab.intervals import mean_interval
+from swarmlab.laboratory.traces.formats.openb import MACHINES, TASKS, read_machines, read_tasks
+from swarmlab.studies.reproduce import bin_packing, bound_tasks, openb_experiment
+from swarmlab.studies.reproduce.openb_ceiling import find_ceiling
+from swarmlab.studies.reproduce.unused_room import UnusedRoom
 
 
 class FrontierRule(api.Value, frozen=True):

@@ -5,11 +5,11 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from html import escape
 
-from swarmlab.experiment.reports.html_report import to_document
-from swarmlab.experiment.reports.report_text import format_mean
-from swarmlab.reproduce.frontier import FrontierRow
-from swarmlab.reproduce.unused_room import CAUSES, UnusedRoom
-from swarmlab.traces.formats.openb import GPU
+from swarmlab.laboratory.reports.html_report import to_document
+from swarmlab.laboratory.reports.report_text import format_mean
+from swarmlab.laboratory.traces.formats.openb import GPU
+from swarmlab.studies.reproduce.frontier import FrontierRow
+from swarmlab.studies.reproduce.unused_room import CAUSES, UnusedRoom
 
 #: {cause: colour}. They are safe for colour blindness, in light and dark mode.
 COLOURS = {"stranded": "#ec8533", "open": "#a98be3", "mismatched": "#2bb5ac", "beside": "#a5aebb"}

@@ -16,8 +16,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
+from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.plugin import WHOLE
-from swarmlab.traces import TaskKind, TraceMachine
 
 #: Prices are whole numbers; this is the price of a whole machine.
 PRICE = 1_000_000

@@ -9,10 +9,10 @@ CPU, memory and models are ignored, so the true optimum may be lower.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from swarmlab.reproduce.machine_bound import require_solver
-from swarmlab.reproduce.openb_experiment import POINTS, AllocationCurve, count_gpu_units, draw_arrivals
-from swarmlab.traces import TraceMachine
-from swarmlab.traces.formats.openb import GPU, OpenbTask
+from swarmlab.laboratory.traces import TraceMachine
+from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask
+from swarmlab.studies.reproduce.machine_bound import require_solver
+from swarmlab.studies.reproduce.openb_experiment import POINTS, AllocationCurve, count_gpu_units, draw_arrivals
 
 
 def find_ceiling(machines: Sequence[TraceMachine], tasks: Sequence[OpenbTask], seed: int, arrived: int = 100) -> float:

@@ -17,12 +17,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import GarbageCollectionPaused, derived_rng
+from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
+from swarmlab.laboratory.traces import TaskKind, TraceMachine
+from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
-from swarmlab.reproduce.filling import FillingCluster
-from swarmlab.reproduce.unused_room import UnusedRoom, find_unused_room
-from swarmlab.traces import TaskKind, TraceMachine
-from swarmlab.traces.formats.openb import GPU, OpenbTask, gpu_models
+from swarmlab.studies.reproduce.filling import FillingCluster
+from swarmlab.studies.reproduce.unused_room import UnusedRoom, find_unused_room
 
 #: Requested GPUs at the end, in per cent of the cluster's capacity; and the points at which the allocation is measured.
 ARRIVAL = 130

@@ -19,7 +19,7 @@ from fractions import Fraction
 import numpy as np
 
 from swarmlab import api
-from swarmlab.reproduce.machine_bound import require_solver
+from swarmlab.studies.reproduce.machine_bound import require_solver
 
 #: Memory of a GPU in GB.
 GPU_MEMORY = 80

@@ -15,11 +15,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.runs import CandidateLimits
+from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.file_import import import_file
-from swarmlab.reproduce.prism import PrismInstance, pressure
+from swarmlab.studies.reproduce.prism import PrismInstance, pressure
 
 FUNCTION = "compute_model_placement"
 
@@ -33,9 +33,9 @@ def run_program(path: Path, instances: Sequence[PrismInstance], limits: Candidat
         PluginError: It raised an exception, ended, or returned a placement that breaks a rule.
         Unsupported: This system cannot confine a process.
     """
-    from swarmlab.component.virtual_time import EPOCH
-    from swarmlab.experiment.candidate_process import open_catalog
-    from swarmlab.experiment.repacking import empty_view
+    from swarmlab.framework.component.virtual_time import EPOCH
+    from swarmlab.laboratory.experiment.candidate_process import open_catalog
+    from swarmlab.laboratory.experiment.repacking import empty_view
 
     if not path.is_file():
         raise api.NotFound(f"{path}: no such file")

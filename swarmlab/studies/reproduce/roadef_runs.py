@@ -22,7 +22,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.reproduce.roadef import (
+from swarmlab.studies.reproduce.roadef import (
     Ints64,
     Search,
     assignment_text,
@@ -31,8 +31,8 @@ from swarmlab.reproduce.roadef import (
     parse_instance,
     violations,
 )
-from swarmlab.reproduce.roadef.state import SearchState
-from swarmlab.reproduce.roadef.synthetic import synthetic_instance
+from swarmlab.studies.reproduce.roadef.state import SearchState
+from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
 
 #: The time limit of the challenge.
 SECONDS = 300.0

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from swarmlab import api
+from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask
 from swarmlab.plugin import NodeTable
-from swarmlab.traces.formats.openb import GPU, OpenbTask
 
 #: A gap is too small if a lower share of the tasks with GPUs fits into it.
 RARE = 0.02

@@ -12,8 +12,8 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.directories import create_directory
-from swarmlab.experiment.runs import Run
-from swarmlab.strategy_search.judged_run import JudgedRun
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.studies.strategy_search.judged_run import JudgedRun
 
 #: Packages whose code decides the result of a run.
 PACKAGES = ("swarmlab", "swarmlab_strategies", "swarmlab_plugins")

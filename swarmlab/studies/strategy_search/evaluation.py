@@ -9,22 +9,23 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.caveats import RunPairs, find_caveats
-from swarmlab.experiment.ab.comparison import WORSE, ComparisonRules, compare_arms
-from swarmlab.experiment.ab.summary import describe_change
-from swarmlab.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
-from swarmlab.experiment.candidate_process import fork_server, open_catalog
-from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, hidden_prices, parse_measures
-from swarmlab.experiment.paired_runs import PairedRuns
-from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
+from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats
+from swarmlab.laboratory.ab.comparison import WORSE, ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.summary import describe_change
+from swarmlab.laboratory.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
+from swarmlab.laboratory.experiment.candidate_process import fork_server, open_catalog
+from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, hidden_prices, parse_measures
+from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
+from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.loading import is_file, queue_specs, split_spec
-from swarmlab.strategy_search.baseline_cache import BaselineCache
-from swarmlab.strategy_search.default_task import CLUSTER, WORKLOAD
-from swarmlab.strategy_search.feedback import describe_runs
-from swarmlab.strategy_search.held_out import part_of_workload, secret_seeds
-from swarmlab.strategy_search.judged_run import JudgedRun, run_judged
-from swarmlab.strategy_search.scoring import (
+from swarmlab.studies.strategy_search.baseline_cache import BaselineCache
+from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD
+from swarmlab.studies.strategy_search.feedback import describe_runs
+from swarmlab.studies.strategy_search.held_out import part_of_workload, secret_seeds
+from swarmlab.studies.strategy_search.judged_run import JudgedRun, run_judged
+from swarmlab.studies.strategy_search.scoring import (
     DEFAULT_METRICS,
     EQUAL,
     JOB_DEFAULTS,
@@ -32,7 +33,6 @@ from swarmlab.strategy_search.scoring import (
     default_measures,
     score_candidate,
 )
-from swarmlab.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
 
 #: Seeds of the second stage.
 FEW_SEEDS = 2

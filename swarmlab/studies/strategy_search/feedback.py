@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.experiment.ab.comparison import MetricChange
-from swarmlab.experiment.ab.summary import describe_change
-from swarmlab.strategy_search.judged_run import JudgedRun, WaitingKind
-from swarmlab.strategy_search.scoring import EQUAL, ScorePart
+from swarmlab.laboratory.ab.comparison import MetricChange
+from swarmlab.laboratory.ab.summary import describe_change
+from swarmlab.studies.strategy_search.judged_run import JudgedRun, WaitingKind
+from swarmlab.studies.strategy_search.scoring import EQUAL, ScorePart
 
 #: Maximum number of kinds of waiting tasks in the feedback.
 _KINDS = 3

@@ -6,8 +6,8 @@ import secrets
 from contextlib import suppress
 
 from swarmlab import api
-from swarmlab.strategy_search.baseline_cache import private_folder
-from swarmlab.traces import Trace
+from swarmlab.laboratory.traces import Trace
+from swarmlab.studies.strategy_search.baseline_cache import private_folder
 
 _KEY_BYTES = 32
 #: Seeds are numbers of so many bits: too many to try.

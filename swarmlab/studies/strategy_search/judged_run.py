@@ -4,12 +4,12 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.experiment.backends import RunJob, run_job
-from swarmlab.experiment.runs import FailedRun, RunResult
+from swarmlab.laboratory.experiment.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 
 if TYPE_CHECKING:
-    from swarmlab.manager.simulation import CommittingCluster
-    from swarmlab.store import Committed, Snapshot
+    from swarmlab.control_plane.virtual.simulation import CommittingCluster
+    from swarmlab.framework.store import Committed, Snapshot
 
 
 class WaitingKind(api.Value, frozen=True, kw_only=True):

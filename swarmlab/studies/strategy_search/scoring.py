@@ -6,8 +6,8 @@ from statistics import fmean
 import numpy as np
 
 from swarmlab import api
-from swarmlab.experiment.ab.intervals import intervals
-from swarmlab.experiment.measures import Measure, find_metric, has_jobs, measure_of, parse_measures
+from swarmlab.laboratory.ab.intervals import intervals
+from swarmlab.laboratory.experiment.measures import Measure, find_metric, has_jobs, measure_of, parse_measures
 
 #: Score of a candidate that is as good as the baseline.
 EQUAL = 0.5

@@ -2,8 +2,8 @@
 
 import json
 
-from attached_kubernetes.kubernetes_model import COST, Json, name_of, node_of
-from attached_kubernetes.move_witness import serves
+from attached.kubernetes.kubernetes_model import COST, Json, name_of, node_of
+from attached.kubernetes.move_witness import serves
 from kubernetes_builders import GATE
 
 OTHER_GATE = "example.com/admission"

@@ -17,7 +17,7 @@ from zlib import crc32
 from kubernetes_builders import is_ready
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import KubernetesAnswer, KubernetesRequest
+from swarmlab.attached.kubernetes.messages import KubernetesAnswer, KubernetesRequest
 
 Json = dict[str, Any]
 HASH, REVISION = "pod-template-hash", "deployment.kubernetes.io/revision"

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from attached_kubernetes.kubernetes_model import COST, HASH, Json, KubernetesModel, is_active, merge, name_of, node_of
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.kubernetes_model import COST, HASH, Json, KubernetesModel, is_active, merge, name_of, node_of
+from attached.kubernetes.move_harness import MoveHarness
 from kubernetes_builders import deployment, node
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.released_pods import MOVE, RELEASED, SURPLUS
+from swarmlab.attached.kubernetes.released_pods import MOVE, RELEASED, SURPLUS
 
 #: The progress deadline of the Deployment, and a time after which every move has ended.
 DEADLINE, LONG = 120, 600

@@ -8,22 +8,22 @@ from functools import cache
 from typing import Any
 
 import msgspec
-from attached_kubernetes.kubernetes_model import Json, KubernetesModel, WatchEvent
+from attached.kubernetes.kubernetes_model import Json, KubernetesModel, WatchEvent
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
-from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges, KubernetesCore, KubernetesPorts
-from swarmlab.attached_kubernetes.messages import (
+from swarmlab.attached.kubernetes.cluster_watches import ClusterWatches
+from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges, KubernetesCore, KubernetesPorts
+from swarmlab.attached.kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
     KubernetesAnswer,
     KubernetesRequest,
     ObjectsSeen,
 )
-from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES
-from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
-from swarmlab.node import Ports
+from swarmlab.attached.kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES
+from swarmlab.control_plane.node import Ports
 from swarmlab.plugin import Host
+from swarmlab.scheduling.rebalancer.state import configure_start, encode_state, restore_state
 
 PATHS = {"ReplicaSet": REPLICA_SETS, "Deployment": DEPLOYMENTS, "Service": SERVICES, "PodDisruptionBudget": BUDGETS}
 

@@ -8,11 +8,11 @@ from collections import Counter, deque
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges, KubernetesCore, KubernetesPorts
-from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer
-from swarmlab.component.virtual_time import EventQueue, Timers
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.node import Ports
+from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges, KubernetesCore, KubernetesPorts
+from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer
+from swarmlab.control_plane.node import Ports
+from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
 from swarmlab.plugin import Host
 
 DEADLINE = api.seconds(30)

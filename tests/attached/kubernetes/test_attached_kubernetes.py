@@ -8,9 +8,9 @@ from kubernetes_plane import deployment, node, pod
 from waiting import until
 
 from swarmlab import api
-from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
 from swarmlab.edges.kubernetes import KubernetesError
-from swarmlab.manager.rebalancer.state import RebalancerState, hold_pause, load_state, pause, resume, state_changes
+from swarmlab.scheduling.rebalancer.state import RebalancerState, hold_pause, load_state, pause, resume, state_changes
 
 READ = "list,watch nodes,pods,replicasets,deployments,services,poddisruptionbudgets"
 LEASE = "get,create,update leases"

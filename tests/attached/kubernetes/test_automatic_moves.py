@@ -1,8 +1,8 @@
 """`--auto` on a model of Kubernetes: what triggers a plan, and how plans go on after a disturbance."""
 
 import pytest
-from attached_kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
+from attached.kubernetes.move_harness import MoveHarness
 from kubernetes_builders import deployment
 
 from swarmlab import api

@@ -3,8 +3,8 @@
 from copy import deepcopy
 
 import pytest
-from attached_kubernetes.kubernetes_model import to_unready_status
-from attached_kubernetes.move_cases import (
+from attached.kubernetes.kubernetes_model import to_unready_status
+from attached.kubernetes.move_cases import (
     AFTER,
     BEFORE,
     LONG,
@@ -22,7 +22,7 @@ from attached_kubernetes.move_cases import (
 )
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.state import pause, resume
+from swarmlab.scheduling.rebalancer.state import pause, resume
 
 
 def moved(*more, **options):

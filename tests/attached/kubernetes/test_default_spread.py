@@ -4,8 +4,8 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from attached_kubernetes.placer_harness import PlacerHarness, owned
-from attached_kubernetes.test_preferred_moves import HOST, ON_SPOT, SOFT_TAINT, ZONE, prefers, running, zones
+from attached.kubernetes.placer_harness import PlacerHarness, owned
+from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, SOFT_TAINT, ZONE, prefers, running, zones
 from kubernetes_builders import node, pod
 
 from swarmlab.plugin import Scores, Strategy

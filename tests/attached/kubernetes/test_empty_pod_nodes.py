@@ -4,14 +4,14 @@ import random
 from itertools import combinations, product
 
 import pytest
-from attached_kubernetes.kubernetes_model import Json, name_of
-from attached_kubernetes.move_harness import MoveHarness
-from attached_kubernetes.move_witness import budget
-from attached_kubernetes.test_preferred_moves import ON_SPOT, running, zones
+from attached.kubernetes.kubernetes_model import Json, name_of
+from attached.kubernetes.move_harness import MoveHarness
+from attached.kubernetes.move_witness import budget
+from attached.kubernetes.test_preferred_moves import ON_SPOT, running, zones
 from kubernetes_builders import ZONE, deployment, node, pod
 
 from swarmlab import api
-from swarmlab.manager.rebalancer import empty_nodes
+from swarmlab.scheduling.rebalancer import empty_nodes
 
 
 def cordon(harness: MoveHarness, name: str, is_cordoned: bool = True) -> None:

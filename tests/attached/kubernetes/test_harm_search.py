@@ -4,15 +4,15 @@ import json
 from collections.abc import Callable
 
 import pytest
-from attached_kubernetes.harm_invariants import HarmInvariants
-from attached_kubernetes.harm_search import HarmCase, draw_rounds
-from attached_kubernetes.kubernetes_model import Json, name_of
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.harm_invariants import HarmInvariants
+from attached.kubernetes.harm_search import HarmCase, draw_rounds
+from attached.kubernetes.kubernetes_model import Json, name_of
+from attached.kubernetes.move_harness import MoveHarness
 
-from swarmlab.attached_kubernetes.asking_pod import way_of
-from swarmlab.manager.rebalancer.state import resume
+from swarmlab.attached.kubernetes.asking_pod import way_of
+from swarmlab.scheduling.rebalancer.state import resume
 
-_PACKAGE = "swarmlab.attached_kubernetes"
+_PACKAGE = "swarmlab.attached.kubernetes"
 
 
 class ModelHarmStage:
@@ -93,7 +93,7 @@ def halt_at_once(*_: object, **__: object) -> str:
         (f"{_PACKAGE}.hint_reclaimer.HintReclaimer._reclaim", lambda *_: (), "miss_claim", "beside an empty node"),
         (f"{_PACKAGE}.cooling_pods.CoolingPods.add", lambda *_: None, "crash_late", "does not get its replicas"),
         (f"{_PACKAGE}.placer.way_of", lambda pod: way_of(pod) if pod.owner.name else "", "open_second_gate", "queued1"),
-        ("swarmlab.manager.rebalancer.oscillation.OscillationDetector.check", halt_at_once, "scale", "has halted"),
+        ("swarmlab.scheduling.rebalancer.oscillation.OscillationDetector.check", halt_at_once, "scale", "has halted"),
     ],
 )
 def test_the_search_finds_the_harm_of_a_missing_rule(rule, without, event, harm, monkeypatch) -> None:

@@ -4,13 +4,13 @@ import json
 
 import msgspec
 import pytest
-from attached_kubernetes.placer_harness import ACTING, PlacerHarness
+from attached.kubernetes.placer_harness import ACTING, PlacerHarness
 from kubernetes_builders import node, pod
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.hint_reclaimer import has_hint
-from swarmlab.attached_kubernetes.messages import ActingChanged
-from swarmlab.kubernetes.objects import Pod
+from swarmlab.attached.kubernetes.hint_reclaimer import has_hint
+from swarmlab.attached.kubernetes.messages import ActingChanged
+from swarmlab.formats.kubernetes.objects import Pod
 
 PREEMPTED = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
 

@@ -1,12 +1,12 @@
 """The store of an attached Kubernetes cluster."""
 
 import pytest
-from attached_kubernetes.placer_harness import PlacerHarness, owned
+from attached.kubernetes.placer_harness import PlacerHarness, owned
 from kubernetes_builders import node, pod
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import WORKLOAD, is_kubernetes
-from swarmlab.manager.recording.frames import RoundFrame
+from swarmlab.control_plane.recording.frames import RoundFrame
+from swarmlab.formats.kubernetes.store_labels import WORKLOAD, is_kubernetes
 
 GPU = "nvidia.com/gpu"
 

@@ -2,18 +2,18 @@
 
 import msgspec
 import pytest
-from attached_kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
-from attached_kubernetes.move_cases import LONG, budget, select_hash, uneven
-from attached_kubernetes.move_harness import PATHS, MoveHarness
+from attached.kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
+from attached.kubernetes.move_cases import LONG, budget, select_hash, uneven
+from attached.kubernetes.move_harness import PATHS, MoveHarness
 from kubernetes_builders import node, pod
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.released_pods import MOVE, ReleaseNote, is_released, to_owner_pod
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.manager.moves import PROMISE_KIND
-from swarmlab.manager.rebalancer.planner import plan_moves
+from swarmlab.attached.kubernetes.released_pods import MOVE, ReleaseNote, is_released, to_owner_pod
+from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Trigger
+from swarmlab.scheduling.moves import PROMISE_KIND
+from swarmlab.scheduling.rebalancer.planner import plan_moves
 
 ALLOW, ORDER = "swarmlab.rebalance.allow", "swarmlab.rebalance.order"
 

@@ -4,19 +4,19 @@ import itertools
 import random
 
 import pytest
-from attached_kubernetes.placer_harness import ACTING, PlacerHarness, owned
+from attached.kubernetes.placer_harness import ACTING, PlacerHarness, owned
 from kubernetes_builders import node, pod
 from pod_cluster import HOST, spread
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.admission import WINDOW
-from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
-from swarmlab.attached_kubernetes.messages import ActingChanged
-from swarmlab.attached_kubernetes.placing_writes import HELD
-from swarmlab.attached_kubernetes.write_queue import MOST_SENT
-from swarmlab.kubernetes.store_labels import HINT
+from swarmlab.attached.kubernetes.admission import WINDOW
+from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges
+from swarmlab.attached.kubernetes.messages import ActingChanged
+from swarmlab.attached.kubernetes.placing_writes import HELD
+from swarmlab.attached.kubernetes.write_queue import MOST_SENT
+from swarmlab.formats.kubernetes.store_labels import HINT
+from swarmlab.laboratory.traces.formats.kubernetes import to_trace
 from swarmlab.plugin import Plan, Strategy
-from swarmlab.traces.formats.kubernetes import to_trace
 
 GATED, BINDING = {"gated": True}, {"schedulerName": "swarmlab"}
 both_ways = pytest.mark.parametrize("way", [GATED, BINDING], ids=["hint", "binding"])

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 import pytest
-from attached_kubernetes.kubernetes_model import Json, KubernetesModel, is_active, merge, name_of, node_of
-from attached_kubernetes.move_cases import (
+from attached.kubernetes.kubernetes_model import Json, KubernetesModel, is_active, merge, name_of, node_of
+from attached.kubernetes.move_cases import (
     BEFORE,
     LONG,
     check_tidy,
@@ -16,7 +16,7 @@ from attached_kubernetes.move_cases import (
     replacement,
     result,
 )
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.move_harness import MoveHarness
 from kubernetes_builders import pod
 
 SEEDS = range(6)

@@ -1,15 +1,15 @@
 """What `explain`, the page and forecasts say about pods."""
 
 import pytest
-from attached_kubernetes.move_harness import MoveHarness
-from attached_kubernetes.placer_harness import PlacerHarness, owned
+from attached.kubernetes.move_harness import MoveHarness
+from attached.kubernetes.placer_harness import PlacerHarness, owned
 from kubernetes_builders import deployment, node, pod
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.pod_names import PodNames
-from swarmlab.manager.forecast import compute_forecasts
-from swarmlab.manager.service_health import slot_name
-from swarmlab.page import PlacementHistory
+from swarmlab.control_plane.forecast import compute_forecasts
+from swarmlab.scheduling.facts.service_health import slot_name
+from swarmlab.serving.page import PlacementHistory
 
 
 def explain(cluster, name):

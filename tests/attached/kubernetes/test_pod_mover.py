@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterator
 from itertools import count
 
 import pytest
-from attached_kubernetes.kubernetes_model import COST, merge
-from attached_kubernetes.move_cases import (
+from attached.kubernetes.kubernetes_model import COST, merge
+from attached.kubernetes.move_cases import (
     AFTER,
     BEFORE,
     DISTURBANCES,
@@ -21,7 +21,7 @@ from attached_kubernetes.move_cases import (
     result,
     uneven,
 )
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.move_harness import MoveHarness
 from kubernetes_builders import deployment
 
 from swarmlab import api

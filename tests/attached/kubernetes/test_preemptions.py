@@ -1,8 +1,8 @@
 """A move does not preempt a pod that takes its room. If kube-scheduler preempts all the same, all moves halt."""
 
 import pytest
-from attached_kubernetes.kubernetes_model import node_of
-from attached_kubernetes.move_cases import LONG, find_pod, moving, released
+from attached.kubernetes.kubernetes_model import node_of
+from attached.kubernetes.move_cases import LONG, find_pod, moving, released
 from kubernetes_builders import pod
 
 ON_TARGET = {"nodeSelector": {"kubernetes.io/hostname": "n3"}}

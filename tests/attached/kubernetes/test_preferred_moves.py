@@ -3,8 +3,8 @@
 from collections import Counter
 
 import pytest
-from attached_kubernetes.kubernetes_model import Json, name_of
-from attached_kubernetes.move_harness import MoveHarness
+from attached.kubernetes.kubernetes_model import Json, name_of
+from attached.kubernetes.move_harness import MoveHarness
 from kubernetes_builders import deployment, node, pod
 
 from swarmlab import api

@@ -2,12 +2,12 @@
 
 import asyncio
 
-from attached_kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
+from attached.kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
 from kubernetes_plane import deployment, node
 from waiting import wait_until
 
 from swarmlab import api
-from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
 
 
 async def test_a_node_returns(kubernetes, tmp_path, monkeypatch):

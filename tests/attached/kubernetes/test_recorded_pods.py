@@ -4,22 +4,22 @@ from collections import Counter
 
 import msgspec
 import pytest
-from attached_kubernetes.placer_harness import PlacerHarness, owned
+from attached.kubernetes.placer_harness import PlacerHarness, owned
 from kubernetes_builders import node, pod
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.messages import ActingChanged
-from swarmlab.attached_kubernetes.released_pods import HASH, MOVE, ReleaseNote
+from swarmlab.attached.kubernetes.messages import ActingChanged
+from swarmlab.attached.kubernetes.released_pods import HASH, MOVE, ReleaseNote
+from swarmlab.control_plane.recording import RecordingEnd
+from swarmlab.control_plane.recording.frame_writer import FrameWriter
+from swarmlab.control_plane.recording.frames import encode_frame
 from swarmlab.edges.disk.recording import RecordingFile, frames_of
-from swarmlab.experiment.counterfactual import compute_counterfactual
-from swarmlab.experiment.replay import replay
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.recording import RecordingEnd
-from swarmlab.manager.recording.frame_writer import FrameWriter
-from swarmlab.manager.recording.frames import encode_frame
-from swarmlab.traces.sources import open_trace
-from swarmlab.traces.trace import ENDLESS
+from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
+from swarmlab.laboratory.experiment.replay import replay
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.trace import ENDLESS
 
 APART = {
     "podAntiAffinity": {

@@ -4,14 +4,14 @@ import json
 
 import msgspec
 import pytest
-from attached_kubernetes.kubernetes_model import merge
-from attached_kubernetes.move_cases import budget, uneven
+from attached.kubernetes.kubernetes_model import merge
+from attached.kubernetes.move_cases import budget, uneven
 from kubernetes_builders import GATE, node, pod
 
-from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
+from swarmlab.attached.kubernetes.cluster_watches import ClusterWatches
 from swarmlab.edges.kubernetes import ListPage, WatchBatch
-from swarmlab.kubernetes.decoding import to_instant
-from swarmlab.kubernetes.workloads import to_node
+from swarmlab.formats.kubernetes.decoding import to_instant
+from swarmlab.formats.kubernetes.workloads import to_node
 
 
 class FakeWatchClient:

@@ -1,9 +1,9 @@
 """The replicas of a controller are one service, although single ones differ."""
 
 import pytest
-from attached_kubernetes.kubernetes_model import name_of
-from attached_kubernetes.move_cases import AFTER, LONG, check_tidy, uneven
-from attached_kubernetes.placer_harness import PlacerHarness, owned
+from attached.kubernetes.kubernetes_model import name_of
+from attached.kubernetes.move_cases import AFTER, LONG, check_tidy, uneven
+from attached.kubernetes.placer_harness import PlacerHarness, owned
 from kubernetes_builders import node, pod
 
 LEADER = {"metadata": {"labels": {"role": "leader"}}}

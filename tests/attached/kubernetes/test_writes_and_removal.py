@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from attached_kubernetes.move_cases import DISTURBANCES, LONG, moving, released
-from attached_kubernetes.placer_harness import PlacerHarness
+from attached.kubernetes.move_cases import DISTURBANCES, LONG, moving, released
+from attached.kubernetes.placer_harness import PlacerHarness
 from interop.attach_process import AttachProcess
 from kubernetes_plane import MANIFEST, node, pod
 
-from swarmlab.attached_kubernetes.rights import WRITING
+from swarmlab.attached.kubernetes.rights import WRITING
 from swarmlab.edges.kubernetes.lease import NOTE
 
 ROOT = MANIFEST.parents[2]

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
-from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
+from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
 
 from swarmlab import api
 

@@ -1,4 +1,4 @@
-"""Measures `swarmlab attach` beside a large swarm: python tests/attached_swarm/measure_attach.py
+"""Measures `swarmlab attach` beside a large swarm: python tests/attached/swarm/measure_attach.py
 
 A server gives the answers of a recorded Engine, copied to 200 nodes and 5,000 tasks. One node is down, then it returns.
 Prints the processor time of an attached process when nothing happens, the seconds until it has seen the returned node,
@@ -23,10 +23,10 @@ from aiohttp import web
 from waiting import until
 
 from swarmlab import api
-from swarmlab.bench.process_usage import read_cpu_seconds
 from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.process_usage import read_cpu_seconds
 
-RECORDED = Path(__file__).parents[1] / "docker_json" / "engine-28.5.2.json"
+RECORDED = Path(__file__).parents[2] / "docker_json" / "engine-28.5.2.json"
 SWARMLAB = (sys.executable, "-m", "swarmlab")
 NODES = 200
 #: Tasks of each service.

@@ -5,13 +5,13 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 from interop.stock_invariants import StockInvariants, SwarmHistory, SwarmReading, version_of
 from interop.stock_scenarios import BROKEN, FIRST, WORKERS, MovingService, ScenarioEvent, draw_scenario
 
 from swarmlab import api
-from swarmlab.manager.rebalancer import pause, resume
+from swarmlab.scheduling.rebalancer import pause, resume
 
 #: A scenario ends so long after the last write or event: if all is well, and if not.
 QUIET, LAST = api.seconds(15), api.seconds(90)

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol
 
 import msgspec
-from attached_swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitModel
+from attached.swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.mover import SwarmMover
-from swarmlab.attached_swarm.mover_messages import (
+from swarmlab.attached.swarm.mirror import SwarmMirror
+from swarmlab.attached.swarm.mover import SwarmMover
+from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
     ReadService,
@@ -22,7 +22,7 @@ from swarmlab.attached_swarm.mover_messages import (
     ServiceWritten,
     WriteService,
 )
-from swarmlab.attached_swarm.node_marks import (
+from swarmlab.attached.swarm.node_marks import (
     MarkNode,
     NodeMarked,
     NodeUnmarked,
@@ -31,9 +31,12 @@ from swarmlab.attached_swarm.node_marks import (
     to_marked_node,
     to_owner_node,
 )
-from swarmlab.attached_swarm.swarm_core import SwarmCore
-from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
-from swarmlab.manager.moves import (
+from swarmlab.attached.swarm.swarm_core import SwarmCore
+from swarmlab.control_plane.node import Ports
+from swarmlab.framework.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
+from swarmlab.framework.store import BecameLeader, ImmediateProposer, Store
+from swarmlab.plugin import Host, Move
+from swarmlab.scheduling.moves import (
     MoveBegun,
     MoveEnded,
     MovesQueued,
@@ -44,10 +47,7 @@ from swarmlab.manager.moves import (
     UnplannedMove,
     update_order,
 )
-from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
-from swarmlab.node import Ports
-from swarmlab.plugin import Host, Move
-from swarmlab.store import BecameLeader, ImmediateProposer, Store
+from swarmlab.scheduling.rebalancer.state import configure_start, encode_state, restore_state
 
 REQUESTS = (ReadService, ReadNode, WriteService, RemoveTask, MarkNode, UnmarkNode)
 

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel, TaskStop
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel, TaskStop
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import find_label, has_remains, read_label
-from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.attached.swarm.spec_edits import find_label, has_remains, read_label
+from swarmlab.scheduling.rebalancer.state import load_state
 
 NFS = {"DriverConfig": {"Name": "local", "Options": {"type": "nfs", "o": "addr=192.0.2.1", "device": ":/data"}}}
 #: {kind of service: its mounts}

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.docker_json import format_time
+from swarmlab.formats.docker_json import format_time
 
 Json = dict[str, Any]
 ENDED = ("complete", "failed", "shutdown", "rejected")

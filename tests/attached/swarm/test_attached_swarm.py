@@ -7,18 +7,18 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from attached_swarm.fake_engine import model_engine
-from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
+from attached.swarm.fake_engine import model_engine
+from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
 from msgspec.structs import replace
 from waiting import until
 
 from swarmlab import api
-from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
+from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.rebalancer.state import resume, state_changes
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.plugin import FaultPolicy
+from swarmlab.scheduling.rebalancer.state import resume, state_changes
 
 BROKEN = """
 from swarmlab.plugin import Strategy

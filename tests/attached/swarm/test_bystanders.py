@@ -3,11 +3,11 @@
 from collections.abc import Callable
 
 import pytest
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.state import encode_failures, resume
+from swarmlab.scheduling.rebalancer.state import encode_failures, resume
 
 NEVER = {"swarmlab.rebalance": "never"}
 DATA = {"ContainerSpec": {"Image": "db", "Mounts": [{"Type": "volume", "Source": "db", "Target": "/db"}]}}

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from attached_swarm.fake_engine import Answers, engine, model_engine
-from attached_swarm.swarmkit_model import SwarmKitModel
+from attached.swarm.fake_engine import Answers, engine, model_engine
+from attached.swarm.swarmkit_model import SwarmKitModel
 from command_line import SWARMLAB
 
 from swarmlab.cli.connection import paths
 from swarmlab.cli.diagnosis.doctor import doctor
 
-RECORDED = Path(__file__).parents[1] / "docker_json"
+RECORDED = Path(__file__).parents[2] / "docker_json"
 
 
 async def start(folder: Path, address: str, *words: str) -> asyncio.subprocess.Process:

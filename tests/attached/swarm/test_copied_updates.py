@@ -3,13 +3,13 @@
 import copy
 
 import pytest
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.copied_updates import find_repeat, to_reverted_spec
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.spec_edits import find_label, has_remains, to_owner_spec
+from swarmlab.attached.swarm.copied_updates import find_repeat, to_reverted_spec
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.spec_edits import find_label, has_remains, to_owner_spec
 
 
 def _create(seed: int, order: str, action: str, counts: tuple[int, ...] = (4, 1, 0)) -> SwarmKitModel:

@@ -1,8 +1,8 @@
 """Emptying nodes of a stock swarm."""
 
 import pytest
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import SwarmKitModel
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import SwarmKitModel
 
 from swarmlab import api
 

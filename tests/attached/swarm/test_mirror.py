@@ -4,15 +4,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from attached_swarm.swarmkit_model import SwarmKitModel
+from attached.swarm.swarmkit_model import SwarmKitModel
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.temporary_specs import to_evict_spec
-from swarmlab.manager.moves import load_promise
-from swarmlab.store import ImmediateProposer, Store
+from swarmlab.attached.swarm.mirror import SwarmMirror
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.temporary_specs import to_evict_spec
+from swarmlab.framework.store import ImmediateProposer, Store
+from swarmlab.scheduling.moves import load_promise
 
 
 def test_the_delay_after_a_deployment_ends_with_time() -> None:
@@ -44,7 +44,7 @@ def test_the_delay_after_a_deployment_ends_with_time() -> None:
 @pytest.mark.parametrize("release", ["20.10.24", "28.5.2"])
 def test_events_of_swarmkit_change_the_states_of_known_tasks(release: str) -> None:
     """Older events change nothing. The service of a new task has to be read."""
-    answers = msgspec.json.decode((Path(__file__).parents[1] / "docker_json" / f"engine-{release}.json").read_bytes())
+    answers = msgspec.json.decode((Path(__file__).parents[2] / "docker_json" / f"engine-{release}.json").read_bytes())
     store, now = Store(ImmediateProposer(), lambda: api.Instant(0)), api.Instant(0)
     mirror = SwarmMirror(store, api.HOUR)
     mirror.apply(

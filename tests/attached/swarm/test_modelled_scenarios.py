@@ -3,16 +3,16 @@
 from pathlib import Path
 
 import pytest
-from attached_swarm.modelled_scenarios import ModelledScenario
+from attached.swarm.modelled_scenarios import ModelledScenario
 from interop import stock_limits
 from interop.stock_invariants import Excuse
 from msgspec.structs import replace
 
-from swarmlab.attached_swarm import copied_updates, promises, spec_edits, tripwire
-from swarmlab.attached_swarm.node_marks import NodeMarks
-from swarmlab.attached_swarm.swarm_core import SwarmCore
-from swarmlab.manager import bystanders
-from swarmlab.manager.rebalancer import past_moves
+from swarmlab.attached.swarm import copied_updates, promises, spec_edits, tripwire
+from swarmlab.attached.swarm.node_marks import NodeMarks
+from swarmlab.attached.swarm.swarm_core import SwarmCore
+from swarmlab.scheduling.rebalancer import past_moves
+from swarmlab.scheduling.rebalancer.guards import bystanders
 
 
 @pytest.mark.search(10)
@@ -35,7 +35,7 @@ def test_a_pause_that_does_not_wait_costs_replicas(monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.parametrize("excuse", Excuse, ids=lambda each: each.name)
 def test_an_excuse_is_in_the_contract_or_needs_no_move(excuse: Excuse) -> None:
-    page = (Path(__file__).parents[2] / "docs/your-cluster/docker-swarm.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/your-cluster/docker-swarm.md").read_text()
     contract = " ".join(page.partition("## The contract")[2].partition("\n## ")[0].split())
     assert excuse.sources
     assert all(each in contract or hasattr(stock_limits, each) for each in excuse.sources)

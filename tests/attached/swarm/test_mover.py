@@ -5,17 +5,17 @@ import random
 from collections.abc import Callable
 
 import pytest
-from attached_swarm.mover_harness import MoverHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+from attached.swarm.mover_harness import MoverHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.copied_updates import find_due_write, find_repeat
-from swarmlab.attached_swarm.move_checks import NOT_ALONE
-from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
-from swarmlab.component import TimerFired
-from swarmlab.manager.moves import ORDER, TASKS_CHANGED
+from swarmlab.attached.swarm.copied_updates import find_due_write, find_repeat
+from swarmlab.attached.swarm.move_checks import NOT_ALONE
+from swarmlab.attached.swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
+from swarmlab.framework.component import TimerFired
+from swarmlab.scheduling.moves import ORDER, TASKS_CHANGED
 
 NODES = ("w1", "w2", "w3")
 

@@ -1,17 +1,17 @@
 """No move does harm in random small swarms; and without any one of the rules, some move does."""
 
 import pytest
-from attached_swarm.small_swarms import HarmError, SmallSwarm
+from attached.swarm.small_swarms import HarmError, SmallSwarm
 
-from swarmlab.attached_swarm import login_probe, mover, promises, replica_returns, spec_edits
-from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.move_attempt import MoveAttempt
-from swarmlab.attached_swarm.node_marks import NodeMarks
-from swarmlab.manager import bystanders
-from swarmlab.manager.rebalancer import late_failures, plan_executor, rules
-from swarmlab.manager.rebalancer.plan_execution import PlanExecution
-from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.attached.swarm import login_probe, mover, promises, replica_returns, spec_edits
+from swarmlab.attached.swarm.mirror import SwarmMirror
+from swarmlab.attached.swarm.move_attempt import MoveAttempt
+from swarmlab.attached.swarm.node_marks import NodeMarks
 from swarmlab.plugin import MoveRules
+from swarmlab.scheduling.rebalancer import late_failures, plan_executor
+from swarmlab.scheduling.rebalancer.guards import bystanders, rules
+from swarmlab.scheduling.rebalancer.plan_execution import PlanExecution
+from swarmlab.scheduling.rebalancer.state import RebalancerState
 
 
 @pytest.mark.search(25)

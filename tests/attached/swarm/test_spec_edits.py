@@ -5,13 +5,13 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from attached_swarm.swarmkit_model import Json, SwarmKitModel
+from attached.swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.node_marks import PAUSED, SOURCE, find_mark, to_marked_node, to_owner_node
-from swarmlab.attached_swarm.promises import find_objection, is_removable, make_promise
-from swarmlab.attached_swarm.reading import ServiceReading
-from swarmlab.attached_swarm.spec_edits import (
+from swarmlab.attached.swarm.node_marks import PAUSED, SOURCE, find_mark, to_marked_node, to_owner_node
+from swarmlab.attached.swarm.promises import find_objection, is_removable, make_promise
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.spec_edits import (
     DEFAULT_UPDATE,
     MOVE_UPDATE,
     RESTORE,
@@ -19,8 +19,8 @@ from swarmlab.attached_swarm.spec_edits import (
     to_owner_service,
     to_owner_spec,
 )
-from swarmlab.attached_swarm.temporary_specs import find_repair, to_evict_spec
-from swarmlab.docker_json import format_time
+from swarmlab.attached.swarm.temporary_specs import find_repair, to_evict_spec
+from swarmlab.formats.docker_json import format_time
 
 NOW = api.Instant(10 * api.HOUR)
 W1, W3 = api.NodeId("w1"), api.NodeId("w3")

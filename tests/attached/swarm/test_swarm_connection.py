@@ -3,11 +3,11 @@
 from pathlib import Path
 
 import pytest
-from attached_swarm.fake_engine import engine
+from attached.swarm.fake_engine import engine
 
 from swarmlab import api
-from swarmlab.attached_swarm import connect_swarm
-from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
+from swarmlab.attached.swarm import connect_swarm
+from swarmlab.attached.swarm.node_marks import MarkNode, UnmarkNode
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,13 @@
 """Where a moved task ends up in a stock swarm, and what happens if it fails there later."""
 
 import pytest
-from attached_swarm.mover_harness import AttachedHarness
-from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import EVICT, find_label, to_owner_spec
+from swarmlab.attached.swarm.spec_edits import EVICT, find_label, to_owner_spec
 from swarmlab.cli.diagnosis.docker_remedies import find_update_notes
-from swarmlab.manager.mounts import find_local_volumes
+from swarmlab.scheduling.facts.mounts import find_local_volumes
 
 
 def _reasons(attached: AttachedHarness) -> str:

@@ -46,10 +46,10 @@ from swarmlab.api import (
 )
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.cli.exit_codes import Exit, exit_of
-from swarmlab.compose.stack_file import FileSource, Stack, parse_stack, read_stack
-from swarmlab.compose.yaml_document import YamlDocument
-from swarmlab.notation.errors import InvalidInput
-from swarmlab.notation.references import FileRequest, ServiceRequest
+from swarmlab.formats.compose.stack_file import FileSource, Stack, parse_stack, read_stack
+from swarmlab.formats.compose.yaml_document import YamlDocument
+from swarmlab.formats.notation.errors import InvalidInput
+from swarmlab.formats.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
 ROOT = Path(__file__).resolve().parents[3]

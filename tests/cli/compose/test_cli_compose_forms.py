@@ -18,10 +18,10 @@ from swarmlab.api import (
     ServiceSpec,
     TmpfsOptions,
 )
-from swarmlab.compose.stack_file import Stack, parse_stack, read_stack, stack_name
-from swarmlab.compose.yaml_document import YamlDocument
-from swarmlab.notation.errors import InvalidInput
-from swarmlab.notation.key_values import split_words
+from swarmlab.formats.compose.stack_file import Stack, parse_stack, read_stack, stack_name
+from swarmlab.formats.compose.yaml_document import YamlDocument
+from swarmlab.formats.notation.errors import InvalidInput
+from swarmlab.formats.notation.key_values import split_words
 
 
 def stack(text: str, base: Path = Path("/base"), **variables: str) -> Stack:

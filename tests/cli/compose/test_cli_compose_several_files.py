@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from swarmlab.api import ServiceSpec
-from swarmlab.compose.stack_file import Stack, read_stack
+from swarmlab.formats.compose.stack_file import Stack, read_stack
 
 
 def laid_over(folder: Path, base: str, over: str) -> Stack:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmlab.compose.interpolation import interpolate
+from swarmlab.formats.compose.interpolation import interpolate
 
 VARIABLES = {"SET": "value", "EMPTY": "", "TAG": "1.2"}
 

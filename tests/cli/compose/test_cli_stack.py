@@ -19,9 +19,9 @@ from swarmlab.api import (
 )
 from swarmlab.api.networks import PROCESS_NETWORK
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.compose.docker_form import keep_equal_parts
-from swarmlab.docker_json import parse_service_spec
-from swarmlab.notation.spec_fields import change_field
+from swarmlab.formats.compose.docker_form import keep_equal_parts
+from swarmlab.formats.docker_json import parse_service_spec
+from swarmlab.formats.notation.spec_fields import change_field
 
 STACK = """\
 services:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from cli_harness import NOW, CliHarness, a_node, a_service, a_task
 from command_line import SWARMLAB
-from executors.docker.mock_engine import MockEngine
 from msgspec.structs import replace
+from own_cluster.executors.docker.mock_engine import MockEngine
 
 from swarmlab.api import (
     Duration,
@@ -32,7 +32,7 @@ from swarmlab.api import (
 from swarmlab.cli.diagnosis.doctor import _engine
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, run_checks
 from swarmlab.cli.main import main
-from swarmlab.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
 
 _MINUTE = 60_000_000_000
 

@@ -9,8 +9,8 @@ from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Level, run_checks
 from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.diagnosis.pod_names import PodNames
-from swarmlab.kubernetes.store_labels import AT_GATES, WORKLOAD
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.kubernetes.store_labels import AT_GATES, WORKLOAD
+from swarmlab.formats.notation.errors import CommandError
 
 ACTING = api.KubernetesStatus(
     version="v1.34.3-eks", acts=True, is_acting=True, lease="ns/swarmlab", lease_holder="me", deadline=api.seconds(30)

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from swarmlab.bench.live import LiveBench
-from swarmlab.bench.raft import RaftBench
 from swarmlab.cli.main import main
+from swarmlab.studies.bench.live import LiveBench
+from swarmlab.studies.bench.raft import RaftBench
 
 
 @pytest.mark.parametrize(("words", "services"), [(["--one-off"], 0), (["--services", "4"], 4), ([], 1)])
@@ -42,7 +42,7 @@ def test_a_bench_that_did_not_do_its_work_is_an_error(
     def fail(**_: object) -> None:
         raise RuntimeError("9 of 10 tasks were placed")
 
-    monkeypatch.setattr("swarmlab.bench.scheduler_bench", fail)
+    monkeypatch.setattr("swarmlab.studies.bench.scheduler_bench", fail)
     assert main(["bench", "scheduler"]) == 1
     assert capsys.readouterr().err == "Error: 9 of 10 tasks were placed\n"
 
@@ -69,7 +69,7 @@ def test_parameters_of_the_raft_bench(
         say("at it")
         return {"bench": "raft", "lost_writes": 0, "peak_rss_bytes": 7}
 
-    monkeypatch.setattr("swarmlab.bench.raft.raft_bench", bench)
+    monkeypatch.setattr("swarmlab.studies.bench.raft.raft_bench", bench)
     assert main(["bench", "raft", *words]) == 0
     shown = capsys.readouterr()
     assert json.loads(shown.out) == {"bench": "raft", "lost_writes": 0, "peak_rss_bytes": 7}
@@ -96,7 +96,7 @@ def test_parameters_of_the_live_bench(
         assert asked == expected
         return {"bench": "live", "peak_rss_bytes": 7}
 
-    monkeypatch.setattr("swarmlab.bench.live.live_bench", bench)
+    monkeypatch.setattr("swarmlab.studies.bench.live.live_bench", bench)
     assert main(["bench", "live", *words]) == 0
     assert json.loads(capsys.readouterr().out) == {"bench": "live", "peak_rss_bytes": 7}
 

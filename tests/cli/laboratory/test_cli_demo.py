@@ -20,9 +20,9 @@ from swarmlab.api import Annotations, Change, ChangeKind, ExecutorError, Task, T
 from swarmlab.cli.laboratory.demo.commands import RejoinResult, TaskChurn
 from swarmlab.cli.laboratory.demo.idle import IMAGE, idle_container, image_tar, make_image, program
 from swarmlab.cli.main import main
-from swarmlab.executors.docker import ContainerEngine
-from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.store import EMPTY, Committed
+from swarmlab.framework.store import EMPTY, Committed
+from swarmlab.own_cluster.executors.docker import ContainerEngine
+from swarmlab.scheduling.moves import MOVE_FROM
 
 __all__ = ["engine", "engine_at"]
 

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.output.formats import ProgressLines
-from swarmlab.experiment.ab.trial import Trial, TrialPlan
-from swarmlab.experiment.ab.trial_folder import TrialFolder
-from swarmlab.experiment.backends import create_backend
-from swarmlab.experiment.python_run import load_runs, run_workload
-from swarmlab.experiment.results import load, read_rows, write_rows
-from swarmlab.experiment.runs import Arm, Run, name_arms
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan
+from swarmlab.laboratory.ab.trial_folder import TrialFolder
+from swarmlab.laboratory.experiment.backends import create_backend
+from swarmlab.laboratory.experiment.results import load, read_rows, write_rows
+from swarmlab.laboratory.experiment.runs import Arm, Run, name_arms
+from swarmlab.laboratory.python_run import load_runs, run_workload
 
 JOBS, CLUSTER = "poisson:rate=1/m,tasks=12,batch=choice:1:3 | jobs:request=2", "3x1cpu/8GiB"
 AB = f"ab --baseline-queue fcfs --candidate-queue easy --seeds 2 --jobs 1 --report-only --cluster {CLUSTER}".split()

@@ -9,11 +9,11 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment import simulate as simulation
-from swarmlab.experiment.arm_recorder import SAMPLES
-from swarmlab.experiment.measures import ADVISORY
-from swarmlab.experiment.results import load
-from swarmlab.experiment.runs import Run
+from swarmlab.laboratory.experiment import simulate as simulation
+from swarmlab.laboratory.experiment.arm_recorder import SAMPLES
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.results import load
+from swarmlab.laboratory.experiment.runs import Run
 
 REJOIN = str(Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml")
 #: Tasks wait at times, so a further event in the simulation would change its decisions.
@@ -60,7 +60,7 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):
-    monkeypatch.setattr("swarmlab.experiment.scene_observer.MOST_CHANGES", 2)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.scene_observer.MOST_CHANGES", 2)
     result = simulation.simulate(Run(workload=TASKS, cluster="2x4cpu/16GiB", strategy="spread", scene=True))
     assert result.scene.refusal.endswith("at most 2 times")
 

@@ -10,9 +10,9 @@ from waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.api import Create, Instant, ShadowSummary
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotChunk, SnapshotStart, encode_frame
 from swarmlab.edges.disk.recording import frames_of
-from swarmlab.manager.recording.frames import RecordingEnd, SnapshotChunk, SnapshotStart, encode_frame
-from swarmlab.store import EMPTY, apply, encode_chunks
+from swarmlab.framework.store import EMPTY, apply, encode_chunks
 
 
 def test_shadows(ground: CliHarness) -> None:

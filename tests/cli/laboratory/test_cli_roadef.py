@@ -10,7 +10,7 @@ from swarmlab.cli.main import main
 # One process compiles the search.
 pytestmark = pytest.mark.xdist_group("numba")
 
-#: The example in the definition of the challenge, as in `tests/reproduce/roadef/challenge.py`.
+#: The example in the definition of the challenge, as in `tests/studies/reproduce/roadef/challenge.py`.
 EXAMPLE = """\
 2  1 100  0 10
 4
@@ -121,7 +121,7 @@ def test_interrupted_is_its_own_exit_code(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The results up to then are shown."""
-    from swarmlab.reproduce import roadef_runs as roadef
+    from swarmlab.studies.reproduce import roadef_runs as roadef
 
     whole = roadef.solve_with_seeds
 

@@ -11,7 +11,7 @@ import sys
 import pytest
 from command_line import run_command
 
-from swarmlab.experiment.ab.trial_folder import load_runs
+from swarmlab.laboratory.ab.trial_folder import load_runs
 
 
 @pytest.mark.parametrize(("number", "jobs"), [(signal.SIGTERM, 1), (signal.SIGTERM, 2), (signal.SIGHUP, 2)])

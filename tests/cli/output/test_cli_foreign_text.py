@@ -17,8 +17,8 @@ from swarmlab.cli.service import logs
 from swarmlab.cli.top.screen import TopData, render_screen
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges import log_output
-from swarmlab.notation.terminal import printable
-from swarmlab.store import EMPTY, apply
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.store import EMPTY, apply
 
 #: Clears the screen, sets a colour, overwrites the line, adds a row, reverses the text.
 BAD = "a\x1b[2Jb\x9b31mc\rd\nforged   row\u2028forged\u202ee\x7f"

@@ -22,7 +22,7 @@ from swarmlab.cli.diagnosis.move_plans import RecordedMovePlan, plan_text
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
 from swarmlab.cli.plan import commands as plan
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
 
 
 def a_shift(source: str, target: str, tasks: int = 1) -> Shift:

@@ -23,7 +23,7 @@ from swarmlab.api import (
 )
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.edges.grpc.authorisation import rule_of
-from swarmlab.manager.rebalancer import load_state
+from swarmlab.scheduling.rebalancer import load_state
 
 W1, W2 = a_node("w1"), a_node("w2")
 WEB = a_service("web", 2)

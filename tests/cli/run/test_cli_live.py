@@ -23,8 +23,8 @@ from swarmlab.api import (
 )
 from swarmlab.cli.run.commands import hints
 from swarmlab.cli.run.live_view import LiveFrame, frame
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.store import EMPTY, Snapshot
+from swarmlab.framework.store import EMPTY, Snapshot
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.testing import a_view
 
 

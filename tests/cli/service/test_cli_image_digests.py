@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.docker_api import digests
-from swarmlab.docker_api.answers import DockerError
+from swarmlab.own_cluster.docker_api import digests
+from swarmlab.own_cluster.docker_api.answers import DockerError
 
 TAG = "localhost:5000/app:latest"
 ONE, TWO = (f"sha256:{digit * 64}" for digit in "12")

@@ -52,8 +52,8 @@ from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import create_arguments
 from swarmlab.cli.service.update import service_request
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.references import FileRequest, ServiceRequest
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.references import FileRequest, ServiceRequest
 
 SECOND = 1_000_000_000
 

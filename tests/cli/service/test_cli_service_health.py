@@ -11,7 +11,7 @@ from waiting import wait_until
 from swarmlab import api
 from swarmlab.api import Instant, Node, Service, Task, TaskState, UpdateState, UpdateStatus
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.manager.service_health import find_problems
+from swarmlab.scheduling.facts.service_health import find_problems
 
 _SECOND = 10**9
 W1 = a_node("w1")

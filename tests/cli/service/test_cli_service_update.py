@@ -39,8 +39,8 @@ from swarmlab.api import (
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import update_arguments
 from swarmlab.cli.service.update import updated_request, with_replicas
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.references import FileRequest, ServiceRequest
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.references import FileRequest, ServiceRequest
 
 GPU = GenericResource(discrete_resource_spec=DiscreteGenericResource("gpu", 1))
 FPGA = GenericResource(discrete_resource_spec=DiscreteGenericResource("fpga", 2))

@@ -12,13 +12,13 @@ from swarmlab import api
 from swarmlab.cli.parser import Parser
 from swarmlab.cli.service.arguments import create_arguments, update_arguments
 from swarmlab.cli.service.update import service_request, updated_request
-from swarmlab.compose.stack_file import Stack, merge_files, parse_stack
-from swarmlab.compose.yaml_document import YamlDocument
-from swarmlab.executors.docker.container import container_config
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.template import context
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.references import ServiceRequest
+from swarmlab.formats.compose.stack_file import Stack, merge_files, parse_stack
+from swarmlab.formats.compose.yaml_document import YamlDocument
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.references import ServiceRequest
+from swarmlab.own_cluster.executors.docker.container import container_config
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.template import context
 from swarmlab.settings import IGNORED_KEYS, REFUSED_KEYS, SERVICE_SETTINGS, ServiceSetting, SettingType
 
 #: {type: value of its flag}

@@ -31,7 +31,7 @@ from swarmlab.api import (
 from swarmlab.cli.top.commands import parse_keys
 from swarmlab.cli.top.screen import TopData, render_screen
 from swarmlab.cli.top.state import ApplyMoves, PauseMoves, PlanMoves, Quit, SetAvailability, TopState
-from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.framework.store import EMPTY, Snapshot, apply
 
 _RESERVED = TaskSpec(
     container=ContainerSpec(), resources=ResourceRequirements(reservations=Resources(2_000_000_000, 1 << 30))

@@ -4,21 +4,6 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
-from swarmlab.agent import Agent
-from swarmlab.agent.exec import (
-    Configure,
-    ControllerOperation,
-    Describe,
-    Described,
-    Execute,
-    Executed,
-    Interrupt,
-    LeaveRequested,
-    Persist,
-    RecordsRestored,
-    Retire,
-    TaskRecord,
-)
 from swarmlab.api import (
     Assignment,
     AssignmentAction,
@@ -65,7 +50,31 @@ from swarmlab.api import (
     WeightedPeer,
     parse_duration,
 )
-from swarmlab.component import CancelTimer, ComponentRunner, Disconnected, Received, Record, Send, SetTimer, TimerFired
+from swarmlab.control_plane.agent import Agent
+from swarmlab.control_plane.agent.exec import (
+    Configure,
+    ControllerOperation,
+    Describe,
+    Described,
+    Execute,
+    Executed,
+    Interrupt,
+    LeaveRequested,
+    Persist,
+    RecordsRestored,
+    Retire,
+    TaskRecord,
+)
+from swarmlab.framework.component import (
+    CancelTimer,
+    ComponentRunner,
+    Disconnected,
+    Received,
+    Record,
+    Send,
+    SetTimer,
+    TimerFired,
+)
 from swarmlab.testing import Timers, VirtualClock
 
 #: Suffix of tasks without dependencies.

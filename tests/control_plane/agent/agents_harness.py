@@ -10,21 +10,6 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from swarmlab.agent import Agent
-from swarmlab.agent.exec import (
-    Configure,
-    ControllerOperation,
-    Describe,
-    Described,
-    Execute,
-    Executed,
-    Interrupt,
-    LeaveRequested,
-    Persist,
-    RecordsRestored,
-    Retire,
-    TaskRecord,
-)
 from swarmlab.api import (
     MILLISECOND,
     SECOND,
@@ -56,7 +41,23 @@ from swarmlab.api import (
     seconds,
     secrets_of,
 )
-from swarmlab.component import (
+from swarmlab.control_plane.agent import Agent
+from swarmlab.control_plane.agent.exec import (
+    Configure,
+    ControllerOperation,
+    Describe,
+    Described,
+    Execute,
+    Executed,
+    Interrupt,
+    LeaveRequested,
+    Persist,
+    RecordsRestored,
+    Retire,
+    TaskRecord,
+)
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.framework.component import (
     CancelTimer,
     ComponentRunner,
     Disconnected,
@@ -68,8 +69,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.manager.dispatcher import Dispatcher
-from swarmlab.store import BecameLeader, Committed, Entry, ProposalResult, Store
+from swarmlab.framework.store import BecameLeader, Committed, Entry, ProposalResult, Store
 from swarmlab.testing import Timers, VirtualClock
 
 

@@ -27,8 +27,8 @@ from swarmlab.api import (
     Update,
     is_dead,
 )
-from swarmlab.component import Received
-from swarmlab.manager.dispatcher import Dispatcher
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.framework.component import Received
 
 SECRETS = 3
 

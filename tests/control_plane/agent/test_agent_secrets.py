@@ -1,7 +1,5 @@
 """Secrets of a task, from the assignments to its files."""
 
-from swarmlab.agent.exec import Dependencies, Execute
-from swarmlab.agent.worker import Reporter, Worker
 from swarmlab.api import (
     Assignment,
     AssignmentAction,
@@ -18,8 +16,10 @@ from swarmlab.api import (
     TaskState,
     TaskStatus,
 )
-from swarmlab.component import Effect
-from swarmlab.executors.task_files import task_files
+from swarmlab.control_plane.agent.exec import Dependencies, Execute
+from swarmlab.control_plane.agent.worker import Reporter, Worker
+from swarmlab.framework.component import Effect
+from swarmlab.own_cluster.executors.task_files import task_files
 
 
 def secret(name: str, data: bytes) -> AssignmentChange:

@@ -5,18 +5,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-import swarmlab.agent.task_machine
-from swarmlab.agent import TRANSITIONS, Reporter, TaskMachine, Worker, transition_diagram
-from swarmlab.agent.exec import (
-    AddressesFound,
-    ControllerOperation,
-    Dependencies,
-    Execute,
-    Executed,
-    Interrupt,
-    Persist,
-    TaskRecord,
-)
+import swarmlab.control_plane.agent.task_machine
 from swarmlab.api import (
     ContainerNetwork,
     ContainerStatus,
@@ -29,7 +18,18 @@ from swarmlab.api import (
     TaskStatus,
     is_dead,
 )
-from swarmlab.component import Effect, SetTimer
+from swarmlab.control_plane.agent import TRANSITIONS, Reporter, TaskMachine, Worker, transition_diagram
+from swarmlab.control_plane.agent.exec import (
+    AddressesFound,
+    ControllerOperation,
+    Dependencies,
+    Execute,
+    Executed,
+    Interrupt,
+    Persist,
+    TaskRecord,
+)
+from swarmlab.framework.component import Effect, SetTimer
 
 S = TaskState
 
@@ -40,7 +40,7 @@ def a_machine(state: TaskState = S.ASSIGNED, desired: TaskState = S.RUNNING) -> 
 
 
 def test_the_diagram_in_the_manual_is_drawn_from_the_table() -> None:
-    text = swarmlab.agent.task_machine.__doc__
+    text = swarmlab.control_plane.agent.task_machine.__doc__
     assert text is not None
     assert "\n".join("    " + line for line in transition_diagram().splitlines()) in text
 

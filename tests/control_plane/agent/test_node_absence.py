@@ -4,10 +4,10 @@ import pytest
 from agents_harness import AgentsHarness
 
 from swarmlab import api
-from swarmlab.agent.exec import ControllerOperation, EngineChanged, Executed
 from swarmlab.api.dispatcher import NO_ENGINE, RESTARTING
-from swarmlab.component import Received
-from swarmlab.manager.route_distributor import RelayReported
+from swarmlab.control_plane.agent.exec import ControllerOperation, EngineChanged, Executed
+from swarmlab.control_plane.manager.route_distributor import RelayReported
+from swarmlab.framework.component import Received
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent import Reporter, Worker
-from swarmlab.agent.exec import ControllerOperation, Execute, Executed, TaskRecord
+from swarmlab.control_plane.agent import Reporter, Worker
+from swarmlab.control_plane.agent.exec import ControllerOperation, Execute, Executed, TaskRecord
 
 S, NOW = api.TaskState, api.Instant(1)
 VOLUME = (api.Mount(source="rows", target="/data"),)

@@ -38,8 +38,14 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.api.x509_checks import issuer_of, validity_of
-from swarmlab.ca import CARequest, CertificateAuthority, ConnectionPeer, Identity, MakeRoot, Sign
-from swarmlab.component import (
+from swarmlab.control_plane.ca import CARequest, CertificateAuthority, ConnectionPeer, Identity, MakeRoot, Sign
+from swarmlab.control_plane.manager.controlapi import remove_node, update_cluster
+from swarmlab.control_plane.node import bootstrap_cluster
+from swarmlab.edges.tls.credentials import Credentials
+from swarmlab.edges.tls.new_cluster import create_credentials
+from swarmlab.edges.tls.signer import create_root, sign_certificate
+from swarmlab.edges.tls.x509 import make_request, make_root
+from swarmlab.framework.component import (
     CancelTimer,
     ComponentRunner,
     Disconnected,
@@ -53,13 +59,7 @@ from swarmlab.component import (
     TimerFired,
     effect_handler,
 )
-from swarmlab.edges.tls.credentials import Credentials
-from swarmlab.edges.tls.new_cluster import create_credentials
-from swarmlab.edges.tls.signer import create_root, sign_certificate
-from swarmlab.edges.tls.x509 import make_request, make_root
-from swarmlab.manager.controlapi import remove_node, update_cluster
-from swarmlab.node import bootstrap_cluster
-from swarmlab.store import BecameLeader, Committed, ImmediateProposer, ProposalResult, Store
+from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, ProposalResult, Store
 from swarmlab.testing import Timers, VirtualClock
 
 NO_ROTATION = KeyRotation()

@@ -24,15 +24,22 @@ from swarmlab.api import (
     fingerprint,
     seconds,
 )
-from swarmlab.ca import ANONYMOUS, CARequest
-from swarmlab.component.virtual_time import EventQueue, Timers
+from swarmlab.control_plane.ca import ANONYMOUS, CARequest
+from swarmlab.control_plane.manager.controlapi import update_cluster
+from swarmlab.control_plane.node import (
+    AuthorityPorts,
+    ClusterBootstrap,
+    Manager,
+    ManagerConfig,
+    Ports,
+    bootstrap_cluster,
+)
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.signer import authority_ports
 from swarmlab.edges.tls.x509 import make_request
-from swarmlab.manager.controlapi import update_cluster
-from swarmlab.node import AuthorityPorts, ClusterBootstrap, Manager, ManagerConfig, Ports, bootstrap_cluster
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
+from swarmlab.framework.store import ImmediateProposer
 from swarmlab.plugin import Host
-from swarmlab.store import ImmediateProposer
 
 
 class CAManagerHarness:

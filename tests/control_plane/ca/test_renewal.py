@@ -18,8 +18,8 @@ from swarmlab.api import (
     after,
     seconds,
 )
-from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
-from swarmlab.component import CancelTimer, Effect, Event, Record, SetTimer, TimerFired
+from swarmlab.control_plane.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
+from swarmlab.framework.component import CancelTimer, Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.testing import START, Timers, VirtualClock
 
 LIFE = 100 * HOUR

@@ -33,7 +33,7 @@ from swarmlab.api import (
     WhatIf,
     parse_generic_resources,
 )
-from swarmlab.manager.forecast import DecisionState, compute_forecasts
+from swarmlab.control_plane.forecast import DecisionState, compute_forecasts
 from swarmlab.plugin import Decision, Host, hookimpl
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 

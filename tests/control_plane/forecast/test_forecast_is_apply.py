@@ -29,13 +29,13 @@ from swarmlab.api import (
     node_name,
     seconds,
 )
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.manager.controlapi import create_service, update_node, update_service
-from swarmlab.manager.forecast import compute_forecasts
-from swarmlab.manager.rebalancer.settings import RebalancerSettings
+from swarmlab.control_plane.forecast import compute_forecasts
+from swarmlab.control_plane.manager.controlapi import create_service, update_node, update_service
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.sim import ExecutorModel, NetworkModel, SimCluster, SimClusterConfig, TaskModel
-from swarmlab.store import Snapshot
 
 GIB = 1 << 30
 #: 20 changes are compared in each cluster, and at most 90 are made.

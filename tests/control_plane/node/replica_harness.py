@@ -4,12 +4,19 @@ import random
 from collections.abc import Callable
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId, after, seconds
-from swarmlab.component.virtual_time import EventQueue
-from swarmlab.node import RaftMember, RecoveredState, Replica, ReplicaConfig, first_manager_state, joining_manager_state
-from swarmlab.raft import NO_MEMBER, RaftId
+from swarmlab.control_plane.node import (
+    RaftMember,
+    RecoveredState,
+    Replica,
+    ReplicaConfig,
+    first_manager_state,
+    joining_manager_state,
+)
+from swarmlab.control_plane.raft import NO_MEMBER, RaftId
+from swarmlab.framework.component.virtual_time import EventQueue
+from swarmlab.framework.store import ProposalResult, Snapshot, Store
 from swarmlab.sim.managers.disk import DiskModel, SimDisk
 from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
-from swarmlab.store import ProposalResult, Snapshot, Store
 
 TICK = seconds(0.1)
 

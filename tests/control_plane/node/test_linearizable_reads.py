@@ -1,9 +1,9 @@
 """Pending reads of a member: confirmed by a leader, answered from its own state."""
 
 from swarmlab.api import ProposalDropped
-from swarmlab.node.leader_term import RETRY_TICKS, LinearizableReads
-from swarmlab.raft import RaftId
-from swarmlab.store import EMPTY, Snapshot
+from swarmlab.control_plane.node.leader_term import RETRY_TICKS, LinearizableReads
+from swarmlab.control_plane.raft import RaftId
+from swarmlab.framework.store import EMPTY, Snapshot
 
 
 class Answers:

@@ -40,13 +40,13 @@ from swarmlab.api import (
     Unsupported,
     seconds,
 )
-from swarmlab.component import Effect, Event
-from swarmlab.component.virtual_time import EventQueue, Timers
-from swarmlab.manager.controlapi import create_config, create_service, remove_service
-from swarmlab.manager.recording import CommitSeen, DecisionRecorder, RecorderEvent
-from swarmlab.node import Manager, ManagerConfig, Ports, admit_worker, bootstrap_cluster
+from swarmlab.control_plane.manager.controlapi import create_config, create_service, remove_service
+from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, admit_worker, bootstrap_cluster
+from swarmlab.control_plane.recording import CommitSeen, DecisionRecorder, RecorderEvent
+from swarmlab.framework.component import Effect, Event
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
+from swarmlab.framework.store import EMPTY, BecameLeader, Entry, Snapshot
 from swarmlab.plugin import Host
-from swarmlab.store import EMPTY, BecameLeader, Entry, Snapshot
 
 NOTHING: Mapping[str, Any] = {}
 ATTACH = AttachNetworkRequest(NetworkAttachmentConfig(target="back"), "c0ffee")

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.policy import (
+from swarmlab.control_plane.manager.policy import (
     POLICY_LABEL,
     SchedulingPolicy,
     StoredPolicy,
@@ -12,7 +12,7 @@ from swarmlab.manager.policy import (
     find_differences,
     to_label,
 )
-from swarmlab.node.own_policy import OwnPolicy
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.plugin import reload_plugins
 from swarmlab.serving.config import SchedulingConfig
 from swarmlab.testing import a_node

@@ -27,9 +27,9 @@ from swarmlab.api import (
     TaskId,
     TooLarge,
 )
-from swarmlab.node import RaftMember, RaftWrite, Replica, ReplicaConfig, first_manager_state
-from swarmlab.raft import RaftId, Role
-from swarmlab.store import Store
+from swarmlab.control_plane.node import RaftMember, RaftWrite, Replica, ReplicaConfig, first_manager_state
+from swarmlab.control_plane.raft import RaftId, Role
+from swarmlab.framework.store import Store
 
 
 def kinds(seat: ReplicaFixture) -> dict[str, str]:

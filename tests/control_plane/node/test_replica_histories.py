@@ -4,9 +4,9 @@ import pytest
 from replica_harness import ReplicaGroup
 
 from swarmlab.api import NodeId, NotFound
-from swarmlab.node import MessageOrigin, RaftMember, single_member_state
-from swarmlab.node.raft_cluster import OTHER_HISTORY, REMOVED
-from swarmlab.raft import Message, MessageKind, RaftId
+from swarmlab.control_plane.node import MessageOrigin, RaftMember, single_member_state
+from swarmlab.control_plane.node.raft_cluster import OTHER_HISTORY, REMOVED
+from swarmlab.control_plane.raft import Message, MessageKind, RaftId
 
 
 def test_a_member_with_an_old_copy_stops_and_is_unreachable() -> None:

@@ -23,11 +23,11 @@ from swarmlab.api import (
     Update,
     seconds,
 )
-from swarmlab.component.virtual_time import Timers
-from swarmlab.manager.controlapi import update_node
-from swarmlab.node import Manager, ManagerConfig, Ports, Replica, bootstrap_cluster
+from swarmlab.control_plane.manager.controlapi import update_node
+from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, Replica, bootstrap_cluster
+from swarmlab.framework.component.virtual_time import Timers
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host
-from swarmlab.store import Snapshot
 
 HOST = Host.load("spread", strict=True)
 

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
+from control_plane.node.test_manager import DeferredProposer
 from msgspec.structs import replace
-from node.test_manager import DeferredProposer
 
 from swarmlab.api import (
     Annotations,
@@ -22,11 +22,11 @@ from swarmlab.api import (
     TaskSpec,
     seconds,
 )
-from swarmlab.component.virtual_time import EventQueue, Timers
-from swarmlab.manager.controlapi import choose_strategy, create_service, update_cluster, update_service
-from swarmlab.node import Manager, ManagerConfig, Ports, bootstrap_cluster
+from swarmlab.control_plane.manager.controlapi import choose_strategy, create_service, update_cluster, update_service
+from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, bootstrap_cluster
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
+from swarmlab.framework.store import EMPTY, Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Catalog, Host
-from swarmlab.store import EMPTY, Snapshot
 
 
 class StrategyHarness:

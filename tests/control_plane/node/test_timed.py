@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from swarmlab.api import Instant, ProposalDropped
-from swarmlab.node.decision_core import TimedProposer
+from swarmlab.control_plane.node.decision_core import TimedProposer
 
 
 class DeferredProposer:

@@ -8,7 +8,7 @@ from raft_cluster import RaftFixture, RaftTestCluster
 from transcript_writer import TranscriptWriter
 
 from swarmlab.api import AlreadyExists, NotFound, NotLeader, Precondition, ProposalDropped
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfigChange,
     ConfigChangeKind,
     ConfState,

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from raft_cluster import ClusterObserver, RaftFixture, State
 
-from swarmlab.raft import EntryKind, LogEntry, RaftId, Ready, Role, SnapshotMeta
+from swarmlab.control_plane.raft import EntryKind, LogEntry, RaftId, Ready, Role, SnapshotMeta
 
 
 class LogCopy:

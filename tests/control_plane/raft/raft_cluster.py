@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfigChange,
     ConfigChangeKind,
     EntryKind,
@@ -23,7 +23,7 @@ from swarmlab.raft import (
     decode_message,
     encode_message,
 )
-from swarmlab.raft.codec import encode_change
+from swarmlab.control_plane.raft.codec import encode_change
 
 #: Applied state of a member: index and data of every entry with data.
 State = tuple[tuple[int, bytes], ...]

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmlab.api import InvalidSpec, StateError
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfigChange,
     ConfigChangeKind,
     ConfState,

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmlab.api import StateError
-from swarmlab.raft import HardState, InitialState, LogEntry, SnapshotMeta
-from swarmlab.raft.log import ENTRY_BYTES, RaftLog
+from swarmlab.control_plane.raft import HardState, InitialState, LogEntry, SnapshotMeta
+from swarmlab.control_plane.raft.log import ENTRY_BYTES, RaftLog
 
 TERMS = st.lists(st.integers(min_value=0, max_value=2), max_size=12)
 

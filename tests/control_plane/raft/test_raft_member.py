@@ -6,7 +6,7 @@ import pytest
 from raft_cluster import RaftTestCluster, bootstrap_state
 
 from swarmlab.api import InvalidSpec
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfigChange,
     ConfigChangeKind,
     ConfState,
@@ -22,7 +22,7 @@ from swarmlab.raft import (
     Role,
     SnapshotMeta,
 )
-from swarmlab.raft.quorum import VoteResult, count_votes, majority_size, majority_value
+from swarmlab.control_plane.raft.quorum import VoteResult, count_votes, majority_size, majority_value
 
 ONE, TWO, THREE = RaftId(1), RaftId(2), RaftId(3)
 VOTERS = ConfState(voters=(ONE, TWO, THREE))

@@ -15,7 +15,7 @@ from raft_cluster import RaftDiskModel, RaftFixture, RaftTestCluster
 from transcript_writer import TranscriptWriter, format_entry, format_members
 
 from swarmlab.api import SwarmlabError
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfigChange,
     ConfigChangeKind,
     ConfState,

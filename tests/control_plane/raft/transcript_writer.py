@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from raft_cluster import ClusterObserver, RaftFixture, State
 
-from swarmlab.raft import (
+from swarmlab.control_plane.raft import (
     ConfState,
     EntryKind,
     LogEntry,

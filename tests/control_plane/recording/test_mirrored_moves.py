@@ -5,11 +5,11 @@ from msgspec.structs import replace
 from test_replayer import ScenarioRecorder
 
 from swarmlab import api
-from swarmlab.experiment.counterfactual import compute_counterfactual
-from swarmlab.manager.rebalancer import load_state
-from swarmlab.manager.simulation import load_simulation_host
-from swarmlab.manager.virtual_cluster import VirtualCluster
-from swarmlab.page.shadow_cluster import ShadowClusters
+from swarmlab.control_plane.virtual.simulation import load_simulation_host
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
+from swarmlab.scheduling.rebalancer import load_state
+from swarmlab.serving.page.shadow_cluster import ShadowClusters
 from swarmlab.sim import load_scenario, play_scenario
 from swarmlab.sim.executor import SimExecutor
 from swarmlab.sim.scenarios.scenario import NodeEntry

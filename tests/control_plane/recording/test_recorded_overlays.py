@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
-from swarmlab.manager.forecast import DecisionState
-from swarmlab.manager.recording.frame_writer import FrameWriter
-from swarmlab.manager.recording.frames import RoundFrame, decode_frames
-from swarmlab.manager.recording.redaction import Redactor
-from swarmlab.manager.recording.replayer import FrameReplayer
-from swarmlab.page.shadow_cluster import ShadowClusters
+from swarmlab.control_plane.forecast import DecisionState
+from swarmlab.control_plane.recording.frame_writer import FrameWriter
+from swarmlab.control_plane.recording.frames import RoundFrame, decode_frames
+from swarmlab.control_plane.recording.redaction import Redactor
+from swarmlab.control_plane.recording.replayer import FrameReplayer
+from swarmlab.serving.page.shadow_cluster import ShadowClusters
 from swarmlab.testing import SchedulerHarness
 
 #: {name: options of the network, the nodes, those that get tasks}

@@ -1,14 +1,14 @@
 """Samples in heartbeats reach the rebalancer, gauges, shadows and recordings, and a recording is a workload."""
 
 import pytest
-from manager.recording.test_replayer import ScenarioRecorder
+from control_plane.recording.test_replayer import ScenarioRecorder
 
 from swarmlab import api
 from swarmlab.edges.disk.recording import RecordingFile
-from swarmlab.experiment.replay import replay
 from swarmlab.laboratory import run_workload
-from swarmlab.page.shadow_cluster import ShadowClusters
+from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import Host
+from swarmlab.serving.page.shadow_cluster import ShadowClusters
 from swarmlab.sim import load_scenario, play_scenario
 
 SCENARIO = "description: x\nnodes: [{name: w, count: 2, cpus: 2}]\nservices: {web: {replicas: 4}}\nuntil: 12m\n"

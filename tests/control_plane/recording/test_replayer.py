@@ -8,12 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import HOUR, Instant, StateError
-from swarmlab.component import Record
-from swarmlab.experiment.counterfactual import compute_counterfactual
-from swarmlab.experiment.replay import replay
-from swarmlab.manager.recording import MovesPlanned, RecorderEvent
-from swarmlab.manager.recording.frame_writer import FrameWriter
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.recording import MovesPlanned, RecorderEvent
+from swarmlab.control_plane.recording.frame_writer import FrameWriter
+from swarmlab.control_plane.recording.frames import (
     AnyFrame,
     PluginHostConfig,
     RecordingEnd,
@@ -21,12 +18,15 @@ from swarmlab.manager.recording.frames import (
     SnapshotChunk,
     decode_frames,
 )
-from swarmlab.manager.recording.replayer import FrameReplayer
-from swarmlab.manager.recording.shadow_comparison import ShadowComparison
-from swarmlab.manager.scheduler.run_times import load_run_times
+from swarmlab.control_plane.recording.replayer import FrameReplayer
+from swarmlab.control_plane.recording.shadow_comparison import ShadowComparison
+from swarmlab.framework.component import Record
+from swarmlab.framework.store import encode_snapshot
+from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
+from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import DeadlineExceeded, FaultPolicy, Host, PluginError, RunTimeHistory, with_default_plugins
+from swarmlab.scheduling.scheduler.run_times import load_run_times
 from swarmlab.sim import SimCluster, load_scenario, play_scenario
-from swarmlab.store import encode_snapshot
 
 SCENARIOS = Path(__file__).resolve().parents[3] / "examples" / "scenarios"
 

@@ -12,8 +12,7 @@ from killed_writer import killed_writer
 from msgspec.structs import replace
 
 from swarmlab.api import Changes, Config, ConfigSpec, Create, Instant, NodeId, StateError, Task, TaskId
-from swarmlab.edges.disk import KeyFile, SqliteRaftStorage
-from swarmlab.node import (
+from swarmlab.control_plane.node import (
     MemberList,
     RaftMember,
     RaftSnapshot,
@@ -24,8 +23,9 @@ from swarmlab.node import (
     first_manager_state,
     single_member_state,
 )
-from swarmlab.raft import ConfState, EntryKind, HardState, LogEntry, RaftId, SnapshotMeta
-from swarmlab.store import ImmediateProposer, Store
+from swarmlab.control_plane.raft import ConfState, EntryKind, HardState, LogEntry, RaftId, SnapshotMeta
+from swarmlab.edges.disk import KeyFile, SqliteRaftStorage
+from swarmlab.framework.store import ImmediateProposer, Store
 
 ME = RaftMember(RaftId(2**62 + 5), NodeId("n1"), "10.0.0.1:2377")
 
@@ -282,7 +282,7 @@ WRITER = """
 import sys
 sys.path.insert(0, sys.argv[1])
 from test_disk_raftlog import Open, entry, an_image
-from swarmlab.node import RaftWrite
+from swarmlab.control_plane.node import RaftWrite
 
 def write():
     opened = Open(sys.argv[2])

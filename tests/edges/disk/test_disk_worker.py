@@ -7,7 +7,6 @@ import pytest
 from call_queue import edit
 from killed_writer import killed_writer
 
-from swarmlab.agent.exec import Persist, TaskRecord
 from swarmlab.api import (
     ContainerSpec,
     ContainerStatus,
@@ -17,6 +16,7 @@ from swarmlab.api import (
     TaskState,
     TaskStatus,
 )
+from swarmlab.control_plane.agent.exec import Persist, TaskRecord
 from swarmlab.edges.disk import WorkerStorage
 
 WEB = Task(id="t1", slot=3, spec=TaskSpec(container=ContainerSpec(image="web:1", env=("A=b",))))
@@ -177,7 +177,7 @@ def test_a_full_disk_is_reported(path):
 WRITER = """
 import sys
 from pathlib import Path
-from swarmlab.agent.exec import Persist, TaskRecord
+from swarmlab.control_plane.agent.exec import Persist, TaskRecord
 from swarmlab.api import Task, TaskState, TaskStatus
 from swarmlab.edges.disk import WorkerStorage
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import Instant, StateError
+from swarmlab.control_plane.recording.frames import CommitFrame, Frame, SnapshotStart, encode_frame
 from swarmlab.edges.disk.recording import RecordingFile, frames_of, is_recording
-from swarmlab.manager.recording.frames import CommitFrame, Frame, SnapshotStart, encode_frame
 
 
 def write(path: Path, frames: Sequence[Frame]) -> None:

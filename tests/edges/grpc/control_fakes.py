@@ -10,8 +10,6 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import LogOptions
-from swarmlab.agent.exec import TaskLogLine as Line
 from swarmlab.api import (
     Changes,
     ChosenStrategy,
@@ -50,13 +48,15 @@ from swarmlab.api import (
     WorkerInfo,
     defaults,
 )
+from swarmlab.control_plane.agent.exec import LogOptions
+from swarmlab.control_plane.agent.exec import TaskLogLine as Line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.interceptor import AuthInterceptor
 from swarmlab.edges.grpc.log_publisher import is_selected, lines_of
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.framework.store import CommitSubscription, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
 from swarmlab.serving.lab_service import lab_handler
-from swarmlab.store import CommitSubscription, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
 
 T = TypeVar("T")
 

@@ -28,19 +28,9 @@ from swarmlab.api import (
     WeightedPeer,
     seconds,
 )
-from swarmlab.ca import Identity
-from swarmlab.component import (
-    CancelTimer,
-    ComponentRunner,
-    Disconnected,
-    Propose,
-    Proposed,
-    Received,
-    Record,
-    Send,
-    SetTimer,
-    TimerFired,
-)
+from swarmlab.control_plane.ca import Identity
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.control_plane.node import JoinResult, MemberList, RaftMember, bootstrap_cluster
 from swarmlab.edges.grpc.call_router import CallRouter
 from swarmlab.edges.grpc.cluster_server import ServerDependencies, cluster_server
 from swarmlab.edges.grpc.forwarding import Forwarder
@@ -52,10 +42,20 @@ from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.edges.tls.terminator import TlsTerminator
 from swarmlab.edges.tls.x509 import issue, make_request
-from swarmlab.manager.dispatcher import Dispatcher
-from swarmlab.node import JoinResult, MemberList, RaftMember, bootstrap_cluster
+from swarmlab.framework.component import (
+    CancelTimer,
+    ComponentRunner,
+    Disconnected,
+    Propose,
+    Proposed,
+    Received,
+    Record,
+    Send,
+    SetTimer,
+    TimerFired,
+)
+from swarmlab.framework.store import BecameLeader, Committed, ProposalResult
 from swarmlab.serving.lab_service import lab_handler
-from swarmlab.store import BecameLeader, Committed, ProposalResult
 
 MANAGER, WORKER = NodeRole.MANAGER, NodeRole.WORKER
 

@@ -11,10 +11,7 @@ import grpc
 from waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
-from swarmlab.edges.disk import SqliteRaftStorage
-from swarmlab.edges.grpc.raft_transport import GrpcTransport
-from swarmlab.edges.loop_driver import FailureSignal
-from swarmlab.node import (
+from swarmlab.control_plane.node import (
     JoinResult,
     RaftMember,
     RecoveredState,
@@ -23,8 +20,11 @@ from swarmlab.node import (
     first_manager_state,
     joining_manager_state,
 )
-from swarmlab.raft import RaftId
-from swarmlab.store import ProposalResult, Store
+from swarmlab.control_plane.raft import RaftId
+from swarmlab.edges.disk import SqliteRaftStorage
+from swarmlab.edges.grpc.raft_transport import GrpcTransport
+from swarmlab.edges.loop_driver import FailureSignal
+from swarmlab.framework.store import ProposalResult, Store
 
 TICK_SECONDS = 0.03
 

@@ -15,7 +15,7 @@ from swarmlab.api.proto import (
     resource_pb2,
     watch_pb2,
 )
-from swarmlab.ca import ConnectionPeer, Identity
+from swarmlab.control_plane.ca import ConnectionPeer, Identity
 from swarmlab.edges.grpc.authorisation import (
     RULES,
     Caller,

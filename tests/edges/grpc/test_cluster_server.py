@@ -45,13 +45,13 @@ from swarmlab.api import (
 )
 from swarmlab.api.proto import dispatcher_pb2, health_pb2, membership_pb2
 from swarmlab.api.wire import from_bytes, to_bytes
-from swarmlab.ca import CARequest, ConnectionPeer
+from swarmlab.control_plane.ca import CARequest, ConnectionPeer
+from swarmlab.control_plane.node import JoinResult, MemberList, RaftMember
 from swarmlab.edges.grpc.authorisation import RULES, forwarding_metadata
 from swarmlab.edges.grpc.interceptor import MAX_ANONYMOUS_CALLS, current_node_id
 from swarmlab.edges.grpc.membership import join_group, leave_group
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
 from swarmlab.edges.tls.security_config import channel
-from swarmlab.node import JoinResult, MemberList, RaftMember
 
 OK, DENIED = grpc.StatusCode.OK, grpc.StatusCode.PERMISSION_DENIED
 V1 = "/docker.swarmkit.v1"

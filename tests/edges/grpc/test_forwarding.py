@@ -31,7 +31,7 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.api.wire import from_bytes, to_bytes
-from swarmlab.ca import CARequest, ConnectionPeer, Identity
+from swarmlab.control_plane.ca import CARequest, ConnectionPeer, Identity
 from swarmlab.edges.grpc import forwarding
 from swarmlab.edges.grpc.authorisation import REDIRECT, SPEAKS, forwarding_metadata
 from swarmlab.edges.grpc.client import Client

@@ -118,7 +118,10 @@ def test_messages_that_are_no_text_are_repaired():
     ("module", "unwanted"),
     [
         ("swarmlab.edges.grpc", ("grpc", "google.protobuf")),
-        ("swarmlab.edges.grpc.client", ("swarmlab.manager", "swarmlab.store", "numpy", "cryptography")),
+        (
+            "swarmlab.edges.grpc.client",
+            ("swarmlab.control_plane.manager", "swarmlab.framework.store", "numpy", "cryptography"),
+        ),
         ("swarmlab.api", ("google.protobuf", "grpc", "asyncio", "numpy")),
     ],
 )

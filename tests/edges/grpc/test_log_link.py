@@ -10,8 +10,6 @@ from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 from worker_fakes import OUT, V1, FakeTaskRuntime, ScriptedManager
 
-from swarmlab.agent.exec import TaskLogLine as Line
-from swarmlab.agent.exec import TaskRecord
 from swarmlab.api import (
     Instant,
     ListenSubscriptionsRequest,
@@ -31,6 +29,8 @@ from swarmlab.api import (
     last_lines,
 )
 from swarmlab.api.wire import from_bytes, to_bytes
+from swarmlab.control_plane.agent.exec import TaskLogLine as Line
+from swarmlab.control_plane.agent.exec import TaskRecord
 
 
 class Broker(ScriptedManager):

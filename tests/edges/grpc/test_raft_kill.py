@@ -10,8 +10,8 @@ from queue import SimpleQueue
 
 from waiting import PATIENCE_SECONDS
 
+from swarmlab.control_plane.node import single_member_state
 from swarmlab.edges.disk import SqliteRaftStorage
-from swarmlab.node import single_member_state
 
 KILLS = 2
 NAMES = ("m1", "m2", "m3")
@@ -24,8 +24,8 @@ sys.path[:0] = sys.argv[1].split(":")
 from raft_over_grpc import RaftNode
 from waiting import until
 from swarmlab.api import NodeId
-from swarmlab.node import MemberList, RaftMember, first_manager_state, joining_manager_state
-from swarmlab.raft import RaftId
+from swarmlab.control_plane.node import MemberList, RaftMember, first_manager_state, joining_manager_state
+from swarmlab.control_plane.raft import RaftId
 
 folder, name, others = Path(sys.argv[2]), sys.argv[3], sys.argv[4:]
 

@@ -10,11 +10,11 @@ from waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.api.proto.raft_pb2 import Parcel, ParcelsReceived
+from swarmlab.control_plane.node import MemberList, RaftSnapshot
+from swarmlab.control_plane.raft import Message, MessageKind, RaftId, SnapshotMeta, encode_message
 from swarmlab.edges.grpc.raft_peer import CARRY, CHUNK_BYTES, QUEUE_MESSAGES, RaftPeer, snapshot_chunks
 from swarmlab.edges.loop_driver import FailureSignal
-from swarmlab.node import MemberList, RaftSnapshot
-from swarmlab.raft import Message, MessageKind, RaftId, SnapshotMeta, encode_message
-from swarmlab.store import ImmediateProposer, Store
+from swarmlab.framework.store import ImmediateProposer, Store
 
 HEARTBEAT = Message(kind=MessageKind.HEARTBEAT, to=RaftId(5), sender=RaftId(6), term=1)
 

@@ -9,17 +9,6 @@ from typing import Any
 import grpc
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import (
-    ControllerOperation,
-    Described,
-    Execute,
-    Executed,
-    Interrupt,
-    LogOptions,
-    Persist,
-    TaskRecord,
-)
-from swarmlab.agent.exec import TaskLogLine as Line
 from swarmlab.api import (
     ExecutorError,
     LogStream,
@@ -32,11 +21,22 @@ from swarmlab.api import (
     WeightedPeer,
 )
 from swarmlab.api.wire import to_bytes
-from swarmlab.component import Event
+from swarmlab.control_plane.agent.exec import (
+    ControllerOperation,
+    Described,
+    Execute,
+    Executed,
+    Interrupt,
+    LogOptions,
+    Persist,
+    TaskRecord,
+)
+from swarmlab.control_plane.agent.exec import TaskLogLine as Line
+from swarmlab.control_plane.node import Ports, WorkerConfig, WorkerNode, WorkerPorts
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
 from swarmlab.edges.grpc.remotes import Remotes
 from swarmlab.edges.loop_driver import LiveClock, LoopTimers
-from swarmlab.node import Ports, WorkerConfig, WorkerNode, WorkerPorts
+from swarmlab.framework.component import Event
 
 V1 = "docker.swarmkit.v1"
 OUT = LogStream.LOG_STREAM_STDOUT

@@ -24,8 +24,17 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.api.wire import codec, decode, encode
-from swarmlab.ca import CARequest, CertificateAuthority, ConnectionPeer, Identity, MakeRoot, Sign
-from swarmlab.component import (
+from swarmlab.control_plane.ca import CARequest, CertificateAuthority, ConnectionPeer, Identity, MakeRoot, Sign
+from swarmlab.control_plane.node import bootstrap_cluster
+from swarmlab.edges.grpc.errors import to_status
+from swarmlab.edges.loop_driver import LoopTimers
+from swarmlab.edges.tls.credentials import Credentials
+from swarmlab.edges.tls.new_cluster import create_credentials
+from swarmlab.edges.tls.security_config import SecurityConfig
+from swarmlab.edges.tls.signer import create_root, sign_certificate
+from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator
+from swarmlab.edges.tls.x509 import issue, make_request
+from swarmlab.framework.component import (
     CancelTimer,
     ComponentRunner,
     Propose,
@@ -37,16 +46,7 @@ from swarmlab.component import (
     TimerFired,
     effect_handler,
 )
-from swarmlab.edges.grpc.errors import to_status
-from swarmlab.edges.loop_driver import LoopTimers
-from swarmlab.edges.tls.credentials import Credentials
-from swarmlab.edges.tls.new_cluster import create_credentials
-from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.edges.tls.signer import create_root, sign_certificate
-from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator
-from swarmlab.edges.tls.x509 import issue, make_request
-from swarmlab.node import bootstrap_cluster
-from swarmlab.store import BecameLeader, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
+from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
 
 METHODS: Mapping[str, Mapping[str, type[Value]]] = {
     "CA": {"GetRootCACertificate": GetRootCACertificateRequest, "GetUnlockKey": GetUnlockKeyRequest},

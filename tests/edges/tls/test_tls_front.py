@@ -14,7 +14,7 @@ from manager_endpoint import AuthorityFixture, ManagerEndpoint, manager_endpoint
 from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import Forbidden, NodeRole, StateError
-from swarmlab.ca import ConnectionPeer, Identity
+from swarmlab.control_plane.ca import ConnectionPeer, Identity
 from swarmlab.edges.tls import terminator as front_module
 from swarmlab.edges.tls.connection import PlainConnection
 from swarmlab.edges.tls.credentials import Credentials

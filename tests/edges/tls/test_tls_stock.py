@@ -13,7 +13,7 @@ from manager_endpoint import AuthorityFixture, ManagerEndpoint, manager_endpoint
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import Instant, NodeRole, SigningRoot, seconds
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.tls.ca_client import renew_certificate, request_certificate
 from swarmlab.edges.tls.compatibility import TlsProbe, probe_manager
 from swarmlab.edges.tls.credentials import Credentials

@@ -25,7 +25,7 @@ from swarmlab.api.x509_checks import (
     same_certificates,
     subject_of,
 )
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.x509 import check_chain, cross_sign, identity_of, issue, make_request, make_root, normalize_root
 

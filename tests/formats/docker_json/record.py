@@ -1,6 +1,6 @@
 """Records what a Docker Engine answers about a swarm, for `test_recorded_engines.py`.
 
-    .venv/bin/python tests/docker_json/record.py [SUITE]
+    .venv/bin/python tests/formats/docker_json/record.py [SUITE]
 
 The Engine is that of this machine, or of a Debian suite such as "unstable". It runs on a host of its own, as root. The
 file is named after its version.

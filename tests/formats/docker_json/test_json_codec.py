@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, assume, given, settings
 
 from swarmlab import api
 from swarmlab.api.wire import codec
-from swarmlab.docker_json import format_time, from_json, parse_time, to_json
+from swarmlab.formats.docker_json import format_time, from_json, parse_time, to_json
 
 
 @pytest.mark.search(1)

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab import api
-from swarmlab.docker_json.logs import PIECE_BYTES, format_line, frame, parse_line, piece_end
+from swarmlab.formats.docker_json.logs import PIECE_BYTES, format_line, frame, parse_line, piece_end
 
 MESSAGE = api.LogMessage(
     context=api.LogContext(service_id="s1", node_id="n1", task_id="t1"),

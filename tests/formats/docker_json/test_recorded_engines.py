@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from swarmlab import api, docker_json
+from swarmlab import api
+from swarmlab.formats import docker_json
 
 RECORDINGS = sorted(Path(__file__).parent.glob("engine-*.json"))
 #: Always "swarm".

@@ -9,8 +9,9 @@ from api.test_wire import values_of
 from hypothesis import HealthCheck, assume, given, settings
 from msgspec.structs import replace
 
-from swarmlab import api, docker_json
+from swarmlab import api
 from swarmlab.api.wire import codec
+from swarmlab.formats import docker_json
 
 VERSION = (1, 50)
 #: Always "swarm".

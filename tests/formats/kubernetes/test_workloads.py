@@ -10,9 +10,9 @@ from kubernetes_builders import node, pod
 from pod_cluster import REQUIRED, ZONE, PodCluster, apart, near, owned, spread, term
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import KubernetesNode, Pod, parse_quantity
-from swarmlab.kubernetes.rules import node_traits
-from swarmlab.kubernetes.workloads import (
+from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod, parse_quantity
+from swarmlab.formats.kubernetes.rules import node_traits
+from swarmlab.formats.kubernetes.workloads import (
     ClusterKnowledge,
     find_unknown_fields,
     find_unmodelled,
@@ -21,7 +21,7 @@ from swarmlab.kubernetes.workloads import (
     to_service_spec,
     workload_key,
 )
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.traces.sources import open_trace
 
 
 def typed(item: dict[str, Any], **metadata: Any) -> Pod:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import pytest
 
 from swarmlab.api import Changes, Instant
-from swarmlab.component import (
+from swarmlab.framework.component import (
     Component,
     ComponentRunner,
     Effect,

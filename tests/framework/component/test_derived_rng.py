@@ -1,6 +1,6 @@
 """derived_rng: one independent, reproducible random generator per component."""
 
-from swarmlab.component import derived_rng
+from swarmlab.framework.component import derived_rng
 
 
 def test_numbers_are_equal_on_every_platform_and_python_version() -> None:

@@ -17,8 +17,8 @@ from swarmlab.api import (
     Task,
     TooLarge,
 )
-from swarmlab.component import CancelTimer, Propose, Proposed, Record, SetTimer
-from swarmlab.component.runner import RETRY_DELAY, DelayQueue, ProposalItem, ProposalQueue
+from swarmlab.framework.component import CancelTimer, Propose, Proposed, Record, SetTimer
+from swarmlab.framework.component.runner import RETRY_DELAY, DelayQueue, ProposalItem, ProposalQueue
 
 NOW = Instant(100)
 

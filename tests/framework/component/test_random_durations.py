@@ -7,7 +7,7 @@ import statistics
 import pytest
 
 from swarmlab.api import InvalidSpec, seconds
-from swarmlab.component.virtual_time import RandomDuration, bernoulli
+from swarmlab.framework.component.virtual_time import RandomDuration, bernoulli
 
 
 @pytest.mark.parametrize(

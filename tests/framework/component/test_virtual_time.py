@@ -1,7 +1,7 @@
 """Event queue and timers in virtual time."""
 
 from swarmlab.api import Instant, after, seconds
-from swarmlab.component.virtual_time import EventQueue, Timers
+from swarmlab.framework.component.virtual_time import EventQueue, Timers
 
 START = Instant(1_000)
 

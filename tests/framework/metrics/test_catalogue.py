@@ -5,11 +5,11 @@ import re
 from typing import get_args
 
 from swarmlab.api import PendingCode
-from swarmlab.manager.rebalancer.triggers import ORDER
-from swarmlab.manager.scheduler.filters import REASONS
-from swarmlab.metrics import catalogue
+from swarmlab.framework.metrics import catalogue
 from swarmlab.plugin import MoveRules, hookspecs
 from swarmlab.plugin.strategy import Strategy
+from swarmlab.scheduling.rebalancer.triggers import ORDER
+from swarmlab.scheduling.scheduler.filters import REASONS
 
 
 def test_every_series_follows_the_rules() -> None:

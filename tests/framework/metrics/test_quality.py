@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from swarmlab.metrics import quality
+from swarmlab.framework.metrics import quality
 
 
 def ints(*values: int) -> np.ndarray:

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter, metric_families
-from swarmlab.metrics.registry import Distribution, Labels, LazyGauge, MetricRegistry, merge_snapshots
+from swarmlab.framework.metrics.openmetrics_writer import OpenMetricsWriter, metric_families
+from swarmlab.framework.metrics.registry import Distribution, Labels, LazyGauge, MetricRegistry, merge_snapshots
 
 
 def test_registry() -> None:

@@ -16,15 +16,21 @@ from child_processes import children
 from waiting import wait_until
 
 from swarmlab.api import StateError
-from swarmlab.process.function_process import FunctionProcess
-from swarmlab.process.message_socket import MessageSocket, OversizedMessage, encode_message, pop_message, time_limit
-from swarmlab.process.message_stream import Backoff, RunningProgram, exchange_messages, keep_running
-from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process.function_process import FunctionProcess
+from swarmlab.framework.process.message_socket import (
+    MessageSocket,
+    OversizedMessage,
+    encode_message,
+    pop_message,
+    time_limit,
+)
+from swarmlab.framework.process.message_stream import Backoff, RunningProgram, exchange_messages, keep_running
+from swarmlab.framework.process.owned_process import OwnedProcess, Program
 
 #: Answers each message with its reverse; "crash" and "hang" do that.
 ECHO = """
 import os, sys, time
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 messages = MessageSocket(connect_owner(nice=3))
 assert sys.stdin.read() == ""
@@ -118,7 +124,7 @@ def test_a_process_ends_with_an_owner_that_is_killed(tmp_path):
     file.write_text("import time\nprint('ready', flush=True)\ndef hang(seconds): time.sleep(seconds)\n")
     owner = f"""
         from pathlib import Path
-        from swarmlab.process.function_process import FunctionProcess
+        from swarmlab.framework.process.function_process import FunctionProcess
         FunctionProcess(Path({str(file)!r}), "hang").call(600)
     """
     command = [sys.executable, "-c", textwrap.dedent(owner)]
@@ -173,7 +179,7 @@ async def test_a_program_cannot_fill_the_memory_of_its_owner(echo, monkeypatch):
     async def words():
         yield encode_message(b"long")
 
-    monkeypatch.setattr("swarmlab.process.message_stream.LARGEST_MESSAGE", 3)
+    monkeypatch.setattr("swarmlab.framework.process.message_stream.LARGEST_MESSAGE", 3)
     with pytest.raises(StateError, match="a message of 4 bytes is too large"):
         await anext(exchange_messages(echo, words()))
 

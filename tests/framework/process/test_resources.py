@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from swarmlab.process.resources import count_processors
+from swarmlab.framework.process.resources import count_processors
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_the_affinity_and_the_lowest_quota_count(groups, files, count, tmp_path,
 def test_the_lower_limit_of_memory_holds(own, wanted):
     program = f"""
 import resource
-from swarmlab.process.resources import limit_memory
+from swarmlab.framework.process.resources import limit_memory
 resource.setrlimit(resource.RLIMIT_DATA, ({own}, 2 << 30))
 limit_memory({wanted})
 print(len(bytes(100 << 20)) >> 20)

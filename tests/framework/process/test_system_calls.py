@@ -11,7 +11,7 @@ import pytest
 from waiting import PATIENCE_SECONDS
 
 import swarmlab
-from swarmlab.process.system_calls import memfd_create, pidfd_getfd, pidfd_open, pidfd_send_signal
+from swarmlab.framework.process.system_calls import memfd_create, pidfd_getfd, pidfd_open, pidfd_send_signal
 
 
 def test_a_file_in_memory_can_be_read_by_its_path_and_is_not_inherited() -> None:

@@ -33,7 +33,7 @@ from swarmlab.api import (
     Volume,
     VolumeSpec,
 )
-from swarmlab.store import EMPTY, Applied, Entry, ProposalResult, Snapshot, Store, apply
+from swarmlab.framework.store import EMPTY, Applied, Entry, ProposalResult, Snapshot, Store, apply
 
 replace = msgspec.structs.replace
 NOW = Instant(1_000)

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from swarmlab.store.persistent_map import PersistentMap
+from swarmlab.framework.store.persistent_map import PersistentMap
 
 
 @pytest.mark.parametrize(("size", "commit"), [(3, 1), (150, 5), (3000, 1), (3000, 40), (3000, 2000)])

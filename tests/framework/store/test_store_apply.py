@@ -48,7 +48,7 @@ from swarmlab.api import (
     Version,
     Volume,
 )
-from swarmlab.store import EMPTY, apply
+from swarmlab.framework.store import EMPTY, apply
 
 TOOL = named(Extension, "e1", "tool")
 UNIQUE = [Service, Network, Secret, Config, Volume, Extension, Cluster, Resource]

@@ -40,7 +40,7 @@ from swarmlab.api import (
     Update,
     UpdateConfig,
 )
-from swarmlab.store import (
+from swarmlab.framework.store import (
     Entry,
     ImmediateProposer,
     apply_entry,
@@ -49,7 +49,7 @@ from swarmlab.store import (
     encode_chunks,
     encode_snapshot,
 )
-from swarmlab.store.codec import CHUNK, SCHEMA
+from swarmlab.framework.store.codec import CHUNK, SCHEMA
 
 WEB = replace(named(Service, "s1", "web").spec, update=UpdateConfig(max_failure_ratio=0.25))
 PLAIN = [kind for kind in KINDS if kind not in (Cluster, Node, Service, Extension)]

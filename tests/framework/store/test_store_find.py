@@ -36,7 +36,7 @@ from swarmlab.api import (
     VolumeAttachment,
     VolumeSpec,
 )
-from swarmlab.store import (
+from swarmlab.framework.store import (
     AttachesVolume,
     ByCustom,
     ByCustomPrefix,
@@ -58,7 +58,7 @@ from swarmlab.store import (
     ReferencesNetwork,
     ReferencesSecret,
 )
-from swarmlab.store.find import FITS, matcher
+from swarmlab.framework.store.find import FITS, matcher
 
 CONTAINER = TaskSpec(
     container=ContainerSpec(secrets=(SecretReference(secret_id="x1"),), configs=(ConfigReference(config_id="c1"),)),

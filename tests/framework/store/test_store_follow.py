@@ -4,7 +4,7 @@ import pytest
 from store_builders import EMPTY, HeldProposer, RecordingStore, a_task, contents, create, delete, update
 
 from swarmlab.api import ProposalUnknown, StateError
-from swarmlab.store import Entry, ImmediateProposer
+from swarmlab.framework.store import Entry, ImmediateProposer
 
 
 class EntryRecorder:

@@ -33,7 +33,7 @@ from swarmlab.api import (
     Update,
     Version,
 )
-from swarmlab.store import (
+from swarmlab.framework.store import (
     ByDesiredState,
     ByIdPrefix,
     ByKind,
@@ -50,7 +50,7 @@ from swarmlab.store import (
     decode_snapshot,
     encode_snapshot,
 )
-from swarmlab.store.find import matcher
+from swarmlab.framework.store.find import matcher
 
 USED = [Service, Node, Secret, Extension, Resource, Task]
 NAMES = st.sampled_from(["a", "A", "b", "tool", "", "task"])

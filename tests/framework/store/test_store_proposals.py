@@ -34,7 +34,7 @@ from swarmlab.api import (
     Update,
     Version,
 )
-from swarmlab.store import ImmediateProposer, ProposalResult, Snapshot, Store
+from swarmlab.framework.store import ImmediateProposer, ProposalResult, Snapshot, Store
 
 
 def test_a_commit_is_delivered_before_the_result():

@@ -7,8 +7,8 @@ import pytest
 from store_builders import a_service, a_task, a_view, apply_groups, contents, create, delete, named, replace, update
 
 from swarmlab.api import KINDS, Cluster, Config, Network, Node, Secret, Service, Task, Volume
-from swarmlab.store import EMPTY
-from swarmlab.store.snapshot import FLAT
+from swarmlab.framework.store import EMPTY
+from swarmlab.framework.store.snapshot import FLAT
 
 
 def ids(objects):

@@ -16,8 +16,8 @@ from store_builders import (
 )
 
 from swarmlab.api import Change, ChangeKind, Changes, Create, OutOfSequence
-from swarmlab.store import ImmediateProposer, diff_snapshots
-from swarmlab.store.store import COMMIT_WEIGHT
+from swarmlab.framework.store import ImmediateProposer, diff_snapshots
+from swarmlab.framework.store.store import COMMIT_WEIGHT
 
 
 def after_commits(count, **options):

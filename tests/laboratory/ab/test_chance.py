@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.experiment.ab.chance import find_chance
-from swarmlab.experiment.runs import Run
+from swarmlab.laboratory.ab.chance import find_chance
+from swarmlab.laboratory.experiment.runs import Run
 
 
 @pytest.mark.parametrize(

@@ -5,24 +5,24 @@ import re
 
 import numpy as np
 import pytest
-from experiment.synthetic_runs import SyntheticBackend, a_plan
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from laboratory.synthetic_runs import SyntheticBackend, a_plan
 from msgspec.structs import replace
 
 from swarmlab.api import InvalidSpec
-from swarmlab.experiment.ab.comparison import (
+from swarmlab.laboratory.ab.comparison import (
     Comparison,
     ComparisonRules,
     compare_arms,
     parse_gate,
 )
-from swarmlab.experiment.ab.intervals import interim_looks, intervals
-from swarmlab.experiment.ab.summary import verdict_sentence
-from swarmlab.experiment.ab.trial import FailedSeed, Trial
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes
-from swarmlab.experiment.runs import FailedRun
+from swarmlab.laboratory.ab.intervals import interim_looks, intervals
+from swarmlab.laboratory.ab.summary import verdict_sentence
+from swarmlab.laboratory.ab.trial import FailedSeed, Trial
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.runs import FailedRun
+from swarmlab.laboratory.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes
 
 
 def _compare(baseline: list[float], candidate: list[float], metric: str = "moves", **rules: object) -> Comparison:

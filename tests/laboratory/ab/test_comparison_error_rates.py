@@ -5,15 +5,15 @@ from random import Random
 from statistics import fmean
 
 import pytest
-from experiment.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
+from laboratory.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
 from msgspec.structs import replace
 
-from swarmlab.experiment import run_metrics, simulate
-from swarmlab.experiment.ab.comparison import ComparisonRules
-from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport
-from swarmlab.experiment.backends import JobResult, RunJob
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.runs import Arm, CandidateLimits, Run
+from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.laboratory.experiment import run_metrics, simulate
+from swarmlab.laboratory.experiment.backends import JobResult, RunJob
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 
 
 def test_at_most_five_per_cent_of_equal_arms_get_a_false_alarm() -> None:

@@ -6,15 +6,15 @@ from pathlib import Path
 from xml.etree.ElementTree import parse
 
 import pytest
-from experiment.synthetic_runs import CachingBackend
+from laboratory.synthetic_runs import CachingBackend
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab import commands, plans
 from swarmlab.cli.main import main
-from swarmlab.experiment import run_metrics
-from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.players import trace_player
-from swarmlab.experiment.runs import CandidateLimits
+from swarmlab.laboratory.experiment import run_metrics
+from swarmlab.laboratory.experiment.measures import better_direction
+from swarmlab.laboratory.experiment.players import trace_player
+from swarmlab.laboratory.experiment.runs import CandidateLimits
 
 POOL = ["--cluster", "1x16cpu/256GiB", "--baseline-queue", "easy", "--plugin", "power"]
 JOBS = [

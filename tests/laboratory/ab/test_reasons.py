@@ -10,10 +10,10 @@ import pytest
 from command_line import run_command
 from msgspec.structs import replace
 
-from swarmlab.experiment import reason_recorder
-from swarmlab.experiment.ab.reasons import DifferenceFinder, describe_difference, describe_waits
-from swarmlab.experiment.runs import Arm, Run, RunReasons, RunResult, WaitCause, name_arms
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_difference, describe_waits
+from swarmlab.laboratory.experiment import reason_recorder
+from swarmlab.laboratory.experiment.runs import Arm, Run, RunReasons, RunResult, WaitCause, name_arms
+from swarmlab.laboratory.experiment.simulate import simulate
 
 SHOP = """
 description: api is on each node when web arrives.

@@ -5,8 +5,8 @@ import json
 import pytest
 from command_line import run_command
 
-from swarmlab.experiment.ab.site_replay import measure_gap, summarize_waits
-from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.laboratory.ab.site_replay import measure_gap, summarize_waits
+from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.plugin import JobResult
 
 MORE_NODES = ("--queue", "fcfs", "--candidate-cluster", "2x1cpu/1GiB")

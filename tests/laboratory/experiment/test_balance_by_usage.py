@@ -7,7 +7,7 @@ import pytest
 from swarmlab.laboratory import run_workload
 
 SINGLE = "swarmlab.rebalance.allow=one-replica"
-PACKING = str(Path(__file__).parents[2] / "examples/plugins/pack_by_usage.py")
+PACKING = str(Path(__file__).parents[3] / "examples/plugins/pack_by_usage.py")
 HEADS = {
     "machines": "name,cpus,memory,labels",
     "tasks": "arrival,count,service,labels",

@@ -10,10 +10,10 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab.api import MILLISECOND, Duration, PluginError
-from swarmlab.bench import polling
-from swarmlab.experiment.runs import Run, RunResult
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run, RunResult
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.studies.bench import polling
 
 STRATEGY = """
 import os, subprocess, time
@@ -90,9 +90,9 @@ def test_a_system_without_landlock_refuses_confined_runs_alone(tmp_path: Path) -
     program = f"""
 import errno
 from msgspec.structs import replace
-from swarmlab.edges.plugins.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
-from swarmlab.experiment.backends import RunJob, run_job
-from swarmlab.experiment.runs import CandidateLimits, Run
+from swarmlab.plugin.hosting.processes.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
+from swarmlab.laboratory.experiment.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 for _, numbers in PROCESSORS.values():
     numbers["landlock_create_ruleset"] = 444
 filter_calls([CallRule("landlock_create_ruleset", FAIL | errno.EPERM)], ALLOW)

@@ -11,12 +11,12 @@ import pytest
 from command_line import run_command
 
 from swarmlab import api
-from swarmlab.experiment.python_run import run_workload
+from swarmlab.laboratory.python_run import run_workload
+from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import Host
 from swarmlab.testing.job_conformance import job_conformance
-from swarmlab.traces.sources import open_trace
 
-POLICIES = Path(__file__).parents[2] / "examples" / "policies"
+POLICIES = Path(__file__).parents[3] / "examples" / "policies"
 HEAD = "job,user,arrival,lifetime,requested,count,cpus,min_size,max_size,resize_cost"
 ONE = "1,ada,0,100,100,1,1,1,8,5"
 on_both_players = pytest.mark.parametrize("cluster", ["1x8cpu/8GiB", "2x4cpu/8GiB"])

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.measures import ADVISORY
-from swarmlab.experiment.players import player
-from swarmlab.experiment.players.elastic_pool import ElasticPoolPlayer
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.players import player
+from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolPlayer
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.trace import amounts
 from swarmlab.plugin import hookimpl
-from swarmlab.traces.trace import amounts
 
 
 def random_queue(seed, seen):

@@ -17,9 +17,9 @@ import pytest
 import yaml
 
 from swarmlab.cli.main import build_call, main
-from swarmlab.experiment.reports import markdown
+from swarmlab.laboratory.reports import markdown
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 ACTION = ROOT / ".github/actions/swarmlab-ab"
 STRATEGIES = """
 from swarmlab.plugin import Scores, Strategy

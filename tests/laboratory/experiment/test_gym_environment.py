@@ -10,10 +10,10 @@ import pytest
 from gymnasium.utils.env_checker import check_env
 
 from swarmlab import api
-from swarmlab.experiment import gym_environment  # noqa: F401  registers the environment
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.laboratory.experiment import gym_environment  # noqa: F401  registers the environment
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 SETTING = {
     "workload": "poisson:tasks=20,lifetime=exponential:10s,cpu=choice:1:3 + services:count=2,replicas=3",
@@ -101,7 +101,7 @@ def test_a_scorer_that_fails_is_refused(environment, tmp_path):
 
 
 def test_the_example_trains_a_policy_that_packs_better_than_random(environment, tmp_path, monkeypatch):
-    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "examples" / "gym")
+    monkeypatch.syspath_prepend(Path(__file__).parents[3] / "examples" / "gym")
     example = importlib.import_module("train")
     monkeypatch.setattr(example, "POPULATION", 6)
     environment.save_policy(tmp_path / "policy.py", example.score, {"columns": example.train(environment, 1)})

@@ -5,9 +5,9 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment import versions
-from swarmlab.experiment.ab.caveats import describe_setting
 from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.ab.caveats import describe_setting
+from swarmlab.laboratory.experiment import versions
 
 
 @pytest.mark.parametrize(

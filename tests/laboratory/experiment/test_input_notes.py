@@ -7,9 +7,9 @@ import pytest
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.traces.sources import window_length
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.sources import window_length
 
 
 def write_tasks(folder: Path, *arrivals: str, gpu: str = "0") -> str:

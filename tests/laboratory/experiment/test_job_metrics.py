@@ -3,9 +3,9 @@
 import pytest
 
 from swarmlab.api import seconds
-from swarmlab.experiment.measures import measure_of
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 NAMES = ("completion_seconds_mean", "completion_seconds_p99", "slowdown_mean", "makespan_seconds", "use_cpu")
 

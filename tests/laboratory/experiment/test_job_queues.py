@@ -12,14 +12,14 @@ from swarmlab_strategies.queues import QUEUES
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.experiment.python_run import run_workload
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.scheduler.columns.demand import job_of, occupies_node
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.python_run import run_workload
+from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import Scores
-from swarmlab.traces.sources import open_trace
+from swarmlab.scheduling.scheduler.columns.demand import job_of, occupies_node
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 LOGS = find_data() / "queues"
 HEAD = "job,arrival,lifetime,requested,count,cpus"
 MIXED = "poisson:rate=1/m,tasks=60,batch=choice:1:2:5,lifetime=exponential:4m | jobs:users=3,priorities=3,request=2"
@@ -209,7 +209,7 @@ def test_random_calls_overbook_no_node_and_lose_no_job(seed, strategy, monkeypat
         cluster.subscribe(on_commit)
 
     monkeypatch.setattr(
-        "swarmlab.experiment.python_run.simulate", lambda run, **more: simulate(run, watch=watch, **more)
+        "swarmlab.laboratory.python_run.simulate", lambda run, **more: simulate(run, watch=watch, **more)
     )
     result = run_workload(workload, "3x3cpu/16GiB/gpu=2", strategy, queue=queue, seed=seed)
     steps = list(zip(points.items(), list(points)[1:], strict=False))
@@ -222,7 +222,7 @@ def test_random_calls_overbook_no_node_and_lose_no_job(seed, strategy, monkeypat
     "queue", [lambda turn: None, lambda turn: [turn.every(SECOND)].clear()], ids=["idle", "timers"]
 )
 def test_a_queue_that_starts_nothing_ends_with_a_note(queue, table, monkeypatch):
-    monkeypatch.setattr("swarmlab.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
     result = run_workload(table(HEAD, "1,0,5,5,1,1"), "1x1cpu/1GiB", queue=queue)
     assert result.notes[0].startswith("Jobs that still waited when nothing could start: 1")
 
@@ -232,7 +232,7 @@ def test_a_queue_that_only_preempts_fails(table, monkeypatch):
         turn.every(SECOND)
         turn.start(turn.waiting[0], turn.running)
 
-    monkeypatch.setattr("swarmlab.experiment.players.trace_player.MOST_PREEMPTIONS", 20)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_PREEMPTIONS", 20)
     with pytest.raises(PluginError, match="preempted jobs in 20 turns, and none has ended since"):
         run_workload(table(HEAD, "1,0,5,5,1,1", "2,0,5,5,1,1"), "1x1cpu/1GiB", queue=queue, preemption_cost="2s")
 

@@ -5,9 +5,9 @@ import random
 import numpy as np
 import pytest
 
-from swarmlab.experiment import load_series, repacking
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment import load_series, repacking
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Catalog, Group, Host, Reservation, Term, Terms, hookimpl
 from swarmlab.plugin.hosting.loading import load_installed, with_offers
 from swarmlab.testing import CPU, START, Case, Machine, ServiceCase, a_spec, random_case

@@ -5,10 +5,10 @@ import random
 import numpy as np
 import pytest
 
-from swarmlab.experiment.python_run import run_workload
-from swarmlab.manager.scheduler import round as scheduling_round
+from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
-from swarmlab.plugin.hosting.counting_turn import CountingTurn
+from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
+from swarmlab.scheduling.scheduler import round as scheduling_round
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
 CLUSTER = "4x8cpu/32GiB/gpu=2"

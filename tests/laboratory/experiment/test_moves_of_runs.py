@@ -8,9 +8,9 @@ import pytest
 from command_line import run_command
 
 from swarmlab import api
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles, ObstacleCounter
+from swarmlab.framework.store import EMPTY
 from swarmlab.laboratory import load_result, run_workload
-from swarmlab.manager.move_obstacles import MoveObstacles, ObstacleCounter
-from swarmlab.store import EMPTY
 
 HEAD = "from swarmlab.plugin import *\n"
 LEVEL = """

@@ -9,12 +9,12 @@ import numpy as np
 import pytest
 
 from swarmlab.api import PluginError
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.experiment.python_run import run_workload
+from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import HOUR, SECOND, Host, Plan, Strategy
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing.job_conformance import assert_queue_conforms
 
-POLICIES = Path(__file__).parents[2] / "examples" / "policies"
+POLICIES = Path(__file__).parents[3] / "examples" / "policies"
 RACKS = "2x4cpu/16GiB@rack=r1..r2"
 
 

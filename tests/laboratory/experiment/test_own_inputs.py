@@ -8,11 +8,11 @@ import pytest
 
 from swarmlab import api
 from swarmlab.cli.main import main
-from swarmlab.experiment import usage_meter
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.sources import is_recorded, open_trace
+from swarmlab.laboratory.experiment import usage_meter
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.sources import is_recorded, open_trace
 
 CLUSTER = "1x4cpu/8GiB@zone=a+3x4cpu/8GiB@zone=b"
 DAY = "2026-03-02 "

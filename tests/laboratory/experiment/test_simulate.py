@@ -17,16 +17,16 @@ from msgspec.structs import replace
 from swarmlab.api import SECOND, InvalidSpec, NotFound, Resources, seconds
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
-from swarmlab.experiment.measures import ADVISORY
-from swarmlab.experiment.results import load, save
-from swarmlab.experiment.run_metrics import ClusterSample
-from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.experiment.simulate import DecisionLog, simulate, simulate_trace
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.results import load, save
+from swarmlab.laboratory.experiment.run_metrics import ClusterSample
+from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
+from swarmlab.laboratory.experiment.simulate import DecisionLog, simulate, simulate_trace
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.plugin import Host, with_default_plugins
-from swarmlab.strategy_search.default_task import CLUSTER, WORKLOAD
-from swarmlab.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
+from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD
 
-SCENARIO = Path(__file__).resolve().parents[2] / "examples" / "scenarios" / "rejoin.yml"
+SCENARIO = Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml"
 GIB, CPU = 1 << 30, 10**9
 #: Enough load for pending tasks and all kinds of decisions.
 BUSY = Run(
@@ -140,8 +140,8 @@ def test_log_does_not_depend_on_the_hash_seed(tmp_path: Path) -> None:
     """Processes with different hash seeds write the same log. Another seed of the run gives another log."""
     here = simulate(BUSY, log=tmp_path / "here")
     code = (
-        "import sys, msgspec; from pathlib import Path; from swarmlab.experiment.runs import Run;"
-        "from swarmlab.experiment.simulate import simulate;"
+        "import sys, msgspec; from pathlib import Path; from swarmlab.laboratory.experiment.runs import Run;"
+        "from swarmlab.laboratory.experiment.simulate import simulate;"
         "print(simulate(msgspec.json.decode(sys.argv[1], type=Run), log=Path(sys.argv[2])).log_sha256)"
     )
     there = tmp_path / "there.gz"
@@ -211,7 +211,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
         return ClusterSample(*fields)
 
     with monkeypatch.context() as patched:
-        patched.setattr("swarmlab.experiment.run_metrics.ClusterSample", moment)
+        patched.setattr("swarmlab.laboratory.experiment.run_metrics.ClusterSample", moment)
         with pytest.raises(Interrupted) as caught:
             simulate(BUSY)
     assert len(caught.value.outcome.at) == len(caught.value.outcome.heat[0]) == 100
@@ -220,7 +220,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
         log.touch()
         raise Interrupted(outcome)
 
-    monkeypatch.setattr("swarmlab.experiment.simulate.simulate", interrupted)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.simulate.simulate", interrupted)
     words = ["--workload", BUSY.workload, "--cluster", BUSY.cluster, "--output", str(tmp_path / "out")]
     assert main(["sim", "run", *words]) == Exit.INTERRUPTED
     assert load(tmp_path / "out").done == outcome.done

@@ -11,22 +11,22 @@ from msgspec.structs import replace
 from swarmlab_strategies.queues import easy
 
 from swarmlab import api
-from swarmlab.experiment.ab.comparison import ComparisonRules, compare_arms
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.power import power_controller
-from swarmlab.experiment.runs import OWN_FILES, CandidateLimits, Run
-from swarmlab.experiment.simulate import simulate, simulate_trace
-from swarmlab.kubernetes.store_labels import NODE_BOUND, is_node_bound
-from swarmlab.manager.scheduler.columns.demand import occupies_node
-from swarmlab.manager.virtual_cluster import power_state
+from swarmlab.control_plane.virtual.virtual_cluster import power_state
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_node_bound
+from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.power import power_controller
+from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
+from swarmlab.laboratory.traces.cluster_objects import task_kind
+from swarmlab.laboratory.traces.sources import open_trace, with_cluster
 from swarmlab.plugin import SECOND, Host, PowerPlan, hookimpl
 from swarmlab.plugin.hosting.loading import Offers, load_installed, raw_offers
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.testing import a_service
 from swarmlab.testing.job_conformance import job_conformance
-from swarmlab.traces.cluster_objects import task_kind
-from swarmlab.traces.sources import open_trace, with_cluster
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 SLEEP, CONSOLIDATE = str(EXAMPLES.parent / "plugins/sleep.py"), str(EXAMPLES / "policies/consolidate.py")
 ONE = "1x1cpu/4GiB@boot_time=120s"
 JOBS = "poisson:rate=18/h,tasks=5,lifetime=100s | jobs"

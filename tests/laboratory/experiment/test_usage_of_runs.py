@@ -10,8 +10,8 @@ from command_line import run_command
 
 from swarmlab import api
 from swarmlab.api import InvalidSpec
-from swarmlab.experiment.measures import find_metric
 from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.experiment.measures import find_metric
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
 TWO = "2x2cpu/4GiB"

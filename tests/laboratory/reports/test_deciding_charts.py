@@ -2,10 +2,10 @@
 
 from command_line import run_command
 
-from swarmlab.experiment.reports import run_charts
-from swarmlab.experiment.reports.scene_charts import scene_charts
-from swarmlab.experiment.runs import Run, RunResult
-from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.laboratory.experiment.runs import Run, RunResult
+from swarmlab.laboratory.reports import run_charts
+from swarmlab.laboratory.reports.scene_charts import scene_charts
 
 
 def a_result(end=10.0, **fields):

@@ -11,9 +11,9 @@ from browser import open_browser
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.experiment.python_run import run_workload
-from swarmlab.experiment.reports import gantt
-from swarmlab.experiment.reports.markdown import MARKER
+from swarmlab.laboratory.python_run import run_workload
+from swarmlab.laboratory.reports import gantt
+from swarmlab.laboratory.reports.markdown import MARKER
 from swarmlab.plugin import JobPeriod
 
 QUEUES = ("ab", "--baseline-queue", "fcfs", "--candidate-queue", "easy", "--jobs", "1")

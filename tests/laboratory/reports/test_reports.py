@@ -8,20 +8,20 @@ from xml.etree.ElementTree import fromstring
 
 import pytest
 from browser import open_browser
-from experiment.synthetic_runs import DEFAULT, SyntheticBackend, a_plan
+from laboratory.synthetic_runs import DEFAULT, SyntheticBackend, a_plan
 from msgspec.structs import replace
 
-from swarmlab.experiment.ab.comparison import ComparisonRules, parse_gate
-from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport
-from swarmlab.experiment.reports import run_scenes
-from swarmlab.experiment.reports.html_report import html_report
-from swarmlab.experiment.reports.junit import junit_report
-from swarmlab.experiment.reports.markdown import LIMIT, MARKER, markdown_of
-from swarmlab.experiment.reports.run_scenes import trial_scene
-from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
-from swarmlab.experiment.scene_observer import MOST_NODES
-from swarmlab.experiment.simulate import simulate
-from swarmlab.page import Scene
+from swarmlab.laboratory.ab.comparison import ComparisonRules, parse_gate
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
+from swarmlab.laboratory.experiment.scene_observer import MOST_NODES
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports import run_scenes
+from swarmlab.laboratory.reports.html_report import html_report
+from swarmlab.laboratory.reports.junit import junit_report
+from swarmlab.laboratory.reports.markdown import LIMIT, MARKER, markdown_of
+from swarmlab.laboratory.reports.run_scenes import trial_scene
+from swarmlab.serving.page import Scene
 
 
 def _trial(rules: ComparisonRules = DEFAULT) -> tuple[Trial, TrialReport]:
@@ -171,7 +171,7 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
     assert [panel.says[-1].say for panel in scene.panels] == ["It stays empty.", "2 tasks travel back."]
-    monkeypatch.setattr("swarmlab.experiment.scene_observer.MOST_CHANGES", 5)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.scene_observer.MOST_CHANGES", 5)
     assert trial_scene(report, outcomes) == "the page plays runs in which tasks change their place at most 5 times"
 
 

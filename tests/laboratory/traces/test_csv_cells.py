@@ -8,9 +8,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from swarmlab.cli.main import main
-from swarmlab.experiment.ab.trial_folder import load_runs
-from swarmlab.traces.csv_cells import unescape_cell, write_csv_rows
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.ab.trial_folder import load_runs
+from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.sources import open_trace
 
 
 def written(cell):

@@ -15,14 +15,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import HOUR, MINUTE, SECOND, InvalidSpec, Resources, generic_amount
-from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
-from swarmlab.traces.distributions import LAWS
-from swarmlab.traces.formats.csv_format import write_csv
-from swarmlab.traces.formats.detection import FORMATS
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.generators import GENERATORS
-from swarmlab.traces.sources import open_machines, open_trace
-from swarmlab.traces.transforms import STEPS
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine
+from swarmlab.laboratory.traces.distributions import LAWS
+from swarmlab.laboratory.traces.formats.csv_format import write_csv
+from swarmlab.laboratory.traces.formats.detection import FORMATS
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.traces.transforms import STEPS
 
 
 def digest(trace: Trace) -> str:
@@ -277,7 +277,7 @@ def test_written_trace_is_read_unchanged(name: str, tmp_path: Path) -> None:
 
 
 def test_page_has_all_names_and_its_command_lists_all_settings() -> None:
-    page = (Path(__file__).parents[2] / "docs/laboratory/workloads.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/laboratory/workloads.md").read_text()
     listing = " ".join(run_command(["trace", "generate"]).out.split())
     for owner, known in (*GENERATORS.items(), *STEPS.items()):
         assert f"`{owner}`" in page
@@ -288,7 +288,7 @@ def test_page_has_all_names_and_its_command_lists_all_settings() -> None:
 
 
 def test_examples_of_the_page_are_valid(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[2] / "docs/laboratory/workloads.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/laboratory/workloads.md").read_text()
     blocks = re.findall(r"(?:^    .*\n)+", page, re.MULTILINE)
     saved = next(block for block in blocks if '"swarmlab-trace"' in block)
     sheet = next(block for block in blocks if "arrival," in block)
@@ -305,10 +305,10 @@ def test_a_generated_workload_loads_no_reader_of_files() -> None:
     """Neither the readers of trace formats nor disk storage, which recordings need."""
     script = """
 import sys
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
 open_trace("poisson:tasks=5")
 open_machines("3x1cpu/1GiB")
-print([name for name in sys.modules if name.startswith(("swarmlab.edges", "swarmlab.traces.formats.detection"))])
+print([name for name in sys.modules if name.startswith(("swarmlab.edges", "swarmlab.laboratory.traces.formats.detection"))])
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
     assert (done.stdout, done.stderr) == ("[]\n", "")

@@ -7,10 +7,10 @@ import numpy as np
 import pytest
 
 from swarmlab.api import InvalidSpec
-from swarmlab.traces import Trace
-from swarmlab.traces.formats.csv_format import write_csv
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.formats.csv_format import write_csv
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.sources import open_trace
 
 S = 10**9
 JOBS = "poisson:tasks=60,batch=choice:2:3 | jobs:users=3,queues=2,priorities=4,request=uniform:1:3"

@@ -4,10 +4,10 @@ import numpy as np
 import pytest
 
 from swarmlab import api
-from swarmlab.traces.formats.csv_format import write_csv
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.sources import open_trace
-from swarmlab.traces.trace import report_notes
+from swarmlab.laboratory.traces.formats.csv_format import write_csv
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.trace import report_notes
 
 TASKS = "arrival,count,service,cpus\n0,2,web,1\n1,1,db,1\n"
 USAGE = "at,service,task,cpus,memory\n0,web,,1,1GiB\n60,web,,2,\n0,web,2,3,\n"

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from swarmlab import api
-from swarmlab.traces import sources
-from swarmlab.traces.sources import open_trace
-from swarmlab.traces.summary import summarize
+from swarmlab.laboratory.traces import sources
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.summary import summarize
 
 T0, MIB = 1772442000, 1 << 20
 #: (minute, replica, CPUs, MiB)

@@ -24,10 +24,10 @@ from swarmlab.api import (
     TaskState,
     seconds,
 )
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.daemon.manager_runner import ManagerRunner
 from swarmlab.edges.grpc.client import Client
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.daemon.manager_runner import ManagerRunner
 
 #: A short tick, so that elections take half a second.
 TICK_MS = 50

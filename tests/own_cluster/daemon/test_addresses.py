@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec
-from swarmlab.daemon.config import DaemonConfig, change_addresses, resolve_addresses
 from swarmlab.edges.network_address import Address, parse_address
+from swarmlab.own_cluster.daemon.config import DaemonConfig, change_addresses, resolve_addresses
 
 
 @pytest.mark.parametrize(

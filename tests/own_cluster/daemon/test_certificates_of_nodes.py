@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from daemon.swarm_harness import SwarmHarness, a_service
 from msgspec.structs import replace
+from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 from swarmlab.api import HOUR, DaemonState, Duration, Instant, NodeRole, SigningRoot
-from swarmlab.ca import Identity
+from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.x509 import issue, make_request
 

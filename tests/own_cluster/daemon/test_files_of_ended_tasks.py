@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from daemon.swarm_harness import SwarmHarness
+from own_cluster.daemon.swarm_harness import SwarmHarness
 
 from swarmlab import api
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from pathlib import Path
 
-from daemon.swarm_harness import SwarmHarness
+from own_cluster.daemon.swarm_harness import SwarmHarness
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (

@@ -18,10 +18,10 @@ from swarmlab.api import (
     NodeStatus,
     PluginDescription,
 )
-from swarmlab.daemon.gossip_relay_runner import GossipRelayRunner
-from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.edges.loop_driver import FailureSignal
-from swarmlab.store import EMPTY, Committed, Snapshot, apply
+from swarmlab.framework.store import EMPTY, Committed, Snapshot, apply
+from swarmlab.own_cluster.daemon.gossip_relay_runner import GossipRelayRunner
+from swarmlab.own_cluster.daemon.process_context import ProcessContext
 
 HERE = "127.0.0.1"
 

@@ -10,9 +10,9 @@ from swarm_harness import SwarmHarness
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, NodeRole, SwarmInitRequest, SwarmJoinRequest
-from swarmlab.daemon import Daemon
-from swarmlab.edges.http import MetricsSource
+from swarmlab.own_cluster.daemon import Daemon
 from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.http import MetricsSource
 from swarmlab.serving.monitoring import metrics_server
 
 SHOWN = MetricsConfig(address="127.0.0.1:0")

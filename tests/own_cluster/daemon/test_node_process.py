@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from command_line import SWARMLAB
-from daemon.swarm_harness import SwarmHarness, a_service
 from msgspec.structs import replace
+from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
@@ -39,11 +39,11 @@ from swarmlab.api import (
     seconds,
     unlock_key_text,
 )
-from swarmlab.daemon import swarm_member
-from swarmlab.daemon.state_directory import addresses_of
 from swarmlab.edges.disk import check_space
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
-from swarmlab.executors.process import ProcessExecutor
+from swarmlab.own_cluster.daemon import swarm_member
+from swarmlab.own_cluster.daemon.state_directory import addresses_of
+from swarmlab.own_cluster.executors.process import ProcessExecutor
 
 LOCKING = ClusterSpec(encryption_config=EncryptionConfig(auto_lock_managers=True))
 

@@ -10,21 +10,21 @@ import pytest
 from waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import HOUR, Instant, NodeRole, StateError, SwarmInitRequest
-from swarmlab.daemon import DaemonConfig
-from swarmlab.daemon.certificate_renewer import CertificateRenewer
-from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
-from swarmlab.daemon.new_swarm import first_member_start
-from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
-from swarmlab.daemon.recovery import issue_credentials
-from swarmlab.daemon.state_directory import StateDirectory, addresses_of
-from swarmlab.daemon.stored_member import StoredMember
+from swarmlab.control_plane.node import MemberStart
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.disk import KeyFile
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
-from swarmlab.node import MemberStart
-from swarmlab.node.own_policy import OwnPolicy
+from swarmlab.own_cluster.daemon import DaemonConfig
+from swarmlab.own_cluster.daemon.certificate_renewer import CertificateRenewer
+from swarmlab.own_cluster.daemon.manager_runner import ManagerMembership, ManagerRunner
+from swarmlab.own_cluster.daemon.new_swarm import first_member_start
+from swarmlab.own_cluster.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
+from swarmlab.own_cluster.daemon.recovery import issue_credentials
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory, addresses_of
+from swarmlab.own_cluster.daemon.stored_member import StoredMember
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService
 

@@ -10,13 +10,13 @@ from subprocess import PIPE, STDOUT
 
 import pytest
 from command_line import SWARMLAB, run_command
-from daemon.swarm_harness import SwarmHarness
 from docker_engine import TEST_IMAGE, engine_at  # noqa: F401 - a fixture
+from own_cluster.daemon.swarm_harness import SwarmHarness
 
 from swarmlab import api
+from swarmlab.control_plane.recording.frames import RoundFrame, SnapshotStart
 from swarmlab.edges.disk.recording import frames_of, is_recording
-from swarmlab.experiment.replay import replay
-from swarmlab.manager.recording.frames import RoundFrame, SnapshotStart
+from swarmlab.laboratory.experiment.replay import replay
 
 #: A job that gets the stop signal saves its work, which takes until the file `saved` appears, and exits with 0.
 JOB = """

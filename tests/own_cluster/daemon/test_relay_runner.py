@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from swarmlab import api
-from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
+from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
 
 ROUTE = api.Route(api.PortProtocol.TCP, 1, api.ServiceId("web"))
 

@@ -11,9 +11,9 @@ from swarm_harness import SwarmHarness, a_service
 
 from swarmlab import api
 from swarmlab.api import NodeRole
+from swarmlab.control_plane.manager.controlapi import create_service, update_cluster
 from swarmlab.edges.disk import KeyFile
 from swarmlab.edges.tls import credentials
-from swarmlab.manager.controlapi import create_service, update_cluster
 
 LOCKED = api.SwarmInitRequest(spec=api.ClusterSpec(encryption_config=api.EncryptionConfig(auto_lock_managers=True)))
 

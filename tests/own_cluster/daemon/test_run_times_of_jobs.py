@@ -6,16 +6,16 @@ import signal
 from pathlib import Path
 
 from command_line import SWARMLAB
-from daemon.swarm_harness import SwarmHarness
 from msgspec.structs import replace
+from own_cluster.daemon.swarm_harness import SwarmHarness
 
 from swarmlab import api
+from swarmlab.control_plane.recording.frames import SnapshotStart
+from swarmlab.control_plane.recording.replayer import FrameReplayer
 from swarmlab.edges.disk.recording import frames_of, is_recording
-from swarmlab.experiment.replay import replay
-from swarmlab.manager.recording.frames import SnapshotStart
-from swarmlab.manager.recording.replayer import FrameReplayer
-from swarmlab.manager.scheduler.run_times import load_run_times
+from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import RunTimeHistory
+from swarmlab.scheduling.scheduler.run_times import load_run_times
 
 #: {repository: (seconds of a job, jobs of one push, labels)}
 REPOSITORIES = {"docs": (0.1, 4, {}), "web": (0.5, 3, {}), "kernel": (1.2, 2, {"swarmlab.runtime": "1200ms"})}

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import ClusterId, NodeId, Peer, StateError
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.node import NodeRecord
+from swarmlab.control_plane.node import NodeRecord
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
 
 RECORD = NodeRecord(
     node_id=NodeId("n1"), cluster_id=ClusterId("c1"), listen_addr="0.0.0.0:2377", advertise_addr="10.0.0.1:2377"

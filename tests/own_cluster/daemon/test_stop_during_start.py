@@ -10,11 +10,11 @@ from swarm_harness import SwarmHarness, a_service
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import DaemonState
-from swarmlab.daemon import Daemon
-from swarmlab.daemon.executors import SimTaskRuntime
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.local_cluster.local_node import LocalNode
+from swarmlab.own_cluster.daemon import Daemon
+from swarmlab.own_cluster.daemon.executors import SimTaskRuntime
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster.local_node import LocalNode
 
 
 def slow_down(monkeypatch: pytest.MonkeyPatch, cls: type, method: str, turns: float = 20) -> asyncio.Event:

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import grpc
-from daemon.swarm_harness import SwarmHarness
+from own_cluster.daemon.swarm_harness import SwarmHarness
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import SecretSpec

@@ -4,8 +4,8 @@ import socket
 from pathlib import Path
 
 import pytest
-from daemon.swarm_harness import SwarmHarness, a_service
 from msgspec.structs import replace
+from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 from swarmlab.api import (
     ClusterSpec,
@@ -251,7 +251,7 @@ async def test_a_restored_record_follows_the_default_route_as_the_lost_one(
 ) -> None:
     def route_through(host: str) -> None:
         for module in ("config", "stored_member"):
-            monkeypatch.setattr(f"swarmlab.daemon.{module}.default_host", lambda: host)
+            monkeypatch.setattr(f"swarmlab.own_cluster.daemon.{module}.default_host", lambda: host)
 
     async with SwarmHarness(tmp_path) as swarm:
         route_through("127.0.0.2")

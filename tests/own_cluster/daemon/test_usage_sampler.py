@@ -12,15 +12,15 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import TaskRecord
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts
 from swarmlab.cli.diagnosis.usage_check import check_usage
 from swarmlab.cli.run.live_view import usage_text
-from swarmlab.daemon.usage_sampler import UsageSampler
+from swarmlab.control_plane.agent.exec import TaskRecord
+from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
+from swarmlab.control_plane.manager.meter.usage_collector import UsageCollector
 from swarmlab.edges.process_table import MARK
-from swarmlab.executors.usage_counters import UsageCounters, read_container_counters, read_process_counters
-from swarmlab.manager.meter.latest_usage import LatestUsage
-from swarmlab.manager.meter.usage_collector import UsageCollector
+from swarmlab.own_cluster.daemon.usage_sampler import UsageSampler
+from swarmlab.own_cluster.executors.usage_counters import UsageCounters, read_container_counters, read_process_counters
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from docker_api.docker_api_harness import DockerApi, docker_api
+from own_cluster.docker_api.docker_api_harness import DockerApi, docker_api
 
 
 @pytest.fixture

@@ -12,10 +12,10 @@ import msgspec
 from edges.grpc.control_fakes import ServedFakes, serving
 
 from swarmlab import api
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.errors import to_answer
-from swarmlab.docker_api.requests import DockerRequest
-from swarmlab.docker_api.tables import TABLE
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.errors import to_answer
+from swarmlab.own_cluster.docker_api.requests import DockerRequest
+from swarmlab.own_cluster.docker_api.tables import TABLE
 
 
 class DockerApi:

@@ -10,9 +10,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.docker_api.process import GatewayArguments
-from swarmlab.docker_api.server_process import serve
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.docker_api.process import GatewayArguments
+from swarmlab.own_cluster.docker_api.server_process import serve
 
 
 class DockerClient:

@@ -7,8 +7,8 @@ import pytest
 from docker_node import docker_node
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.docker_api.server import MAX_LINE_BYTES
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
+from swarmlab.own_cluster.docker_api.server import MAX_LINE_BYTES
 
 MEGABYTE = b"x" * (1 << 20)
 

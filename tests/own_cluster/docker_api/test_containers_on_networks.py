@@ -7,7 +7,7 @@ from typing import Any
 
 from docker_engine import TEST_IMAGE, engine_at
 from docker_node import docker_client, docker_node
-from executors.docker.mock_engine import MockEngine
+from own_cluster.executors.docker.mock_engine import MockEngine
 from test_engine_requests import docker_command
 
 __all__ = ["engine_at"]

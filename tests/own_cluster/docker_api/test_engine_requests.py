@@ -10,13 +10,13 @@ import pytest
 from certificates import make_certificates
 from docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_at
 from docker_node import DockerClient, docker_node
-from executors.docker.mock_engine import MockEngine
+from own_cluster.executors.docker.mock_engine import MockEngine
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.docker_api import engine as gateway_engine
-from swarmlab.docker_api.process import DockerTcpConfig, tls_context
-from swarmlab.docker_api.tls_server import DockerTlsTerminator
 from swarmlab.edges.docker import Engine, address
+from swarmlab.own_cluster.docker_api import engine as gateway_engine
+from swarmlab.own_cluster.docker_api.process import DockerTcpConfig, tls_context
+from swarmlab.own_cluster.docker_api.tls_server import DockerTlsTerminator
 
 __all__ = ["engine_at"]
 

@@ -3,10 +3,10 @@
 import pytest
 
 from swarmlab import api
-from swarmlab.daemon import local_services
-from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.errors import to_answer
-from swarmlab.node.node_lifecycle import LOCKED
+from swarmlab.control_plane.node.node_lifecycle import LOCKED
+from swarmlab.own_cluster.daemon import local_services
+from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.errors import to_answer
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,8 @@
 """Events of a network that stays in the store until its tasks have ended."""
 
 from swarmlab import api
-from swarmlab.docker_api.events import _visible_event, to_docker
-from swarmlab.manager.allocator.networks import to_removed
+from swarmlab.own_cluster.docker_api.events import _visible_event, to_docker
+from swarmlab.scheduling.allocator.networks import to_removed
 
 
 def test_clients_get_one_removal_with_the_name_of_the_network() -> None:

@@ -18,9 +18,9 @@ from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, StateError
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.docker_api.process import DockerTcpConfig, GatewayProcess
-from swarmlab.process.message_stream import Backoff
+from swarmlab.framework.process.message_stream import Backoff
+from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
+from swarmlab.own_cluster.docker_api.process import DockerTcpConfig, GatewayProcess
 
 
 @asynccontextmanager
@@ -41,7 +41,7 @@ async def gateway(folder, tcp=None, linger_seconds=0.0):
 
 
 async def test_start_restart_and_end(tmp_path, monkeypatch):
-    monkeypatch.setattr("swarmlab.docker_api.process.BACKOFF", Backoff(0.05, 60))
+    monkeypatch.setattr("swarmlab.own_cluster.docker_api.process.BACKOFF", Backoff(0.05, 60))
     before = children()
     async with gateway(tmp_path) as (process, events), asyncio.timeout(PATIENCE_SECONDS):
         assert process.address == f"unix://{tmp_path}/docker.sock"

@@ -5,7 +5,7 @@ import json
 import pytest
 from docker_node import docker_client, docker_node
 
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 
 VERSION = {"Api-Version": "1.50", "Ostype": "linux", "Docker-Experimental": "false"}
 

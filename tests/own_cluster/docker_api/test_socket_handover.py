@@ -2,8 +2,8 @@
 
 import shutil
 
-from swarmlab.docker_api.socket_handover import SocketHandover, bind_unix
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.own_cluster.docker_api.socket_handover import SocketHandover, bind_unix
 
 
 async def test_the_sockets_in_a_replaced_state_directory_stay():

@@ -8,8 +8,8 @@ from docker_node import docker_node
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
-from swarmlab.docker_api.events import manager_events
-from swarmlab.docker_json.logs import format_line, frame
+from swarmlab.formats.docker_json.logs import format_line, frame
+from swarmlab.own_cluster.docker_api.events import manager_events
 
 REACHABLE = api.Reachability.REACHABLE
 SERVICE = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "any"}}}

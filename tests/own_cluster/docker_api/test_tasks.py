@@ -3,8 +3,8 @@
 from typing import Any
 
 from cli.cli_harness import a_node, a_service, a_task
-from docker_api.docker_api_harness import DockerApi
 from msgspec.structs import replace
+from own_cluster.docker_api.docker_api_harness import DockerApi
 
 from swarmlab import api
 

@@ -7,20 +7,6 @@ import pytest
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS, until
 
-from swarmlab.agent.exec import (
-    AddressesFound,
-    Configure,
-    Controller,
-    ControllerOperation,
-    Dependencies,
-    Described,
-    Execute,
-    Executed,
-    Interrupt,
-    LogOptions,
-    RuntimeStatus,
-    TaskLogLine,
-)
 from swarmlab.api import (
     ContainerNetwork,
     ContainerSpec,
@@ -38,8 +24,22 @@ from swarmlab.api import (
     TaskId,
     TaskSpec,
 )
-from swarmlab.component import Event
-from swarmlab.executors.controller_driver import ControllerDriver
+from swarmlab.control_plane.agent.exec import (
+    AddressesFound,
+    Configure,
+    Controller,
+    ControllerOperation,
+    Dependencies,
+    Described,
+    Execute,
+    Executed,
+    Interrupt,
+    LogOptions,
+    RuntimeStatus,
+    TaskLogLine,
+)
+from swarmlab.framework.component import Event
+from swarmlab.own_cluster.executors.controller_driver import ControllerDriver
 
 TASK = Task(id=TaskId("t1"), spec=TaskSpec(container=ContainerSpec(image="a")))
 SEEN = RuntimeStatus(ContainerStatus(container_id="c1", pid=7))
@@ -384,7 +384,7 @@ async def test_configure_is_handed_on_and_its_failure_is_logged(bench: Bench, ca
 async def test_adopt_waits_for_a_silent_runtime_and_not_for_a_final_error(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("swarmlab.executors.controller_driver.ADOPT_RETRY_SECONDS", 0)
+    monkeypatch.setattr("swarmlab.own_cluster.executors.controller_driver.ADOPT_RETRY_SECONDS", 0)
     bench.executor.adopting = [ExecutorError("silent", temporary=True), None]
     await bench.execution.adopt([TASK.id])
     bench.executor.adopting = [ExecutorError("never")]

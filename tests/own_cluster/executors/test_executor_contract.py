@@ -27,7 +27,6 @@ from executor_harness import (
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import ControllerOperation, Executed, Interrupt
 from swarmlab.api import (
     ContainerStatus,
     Driver,
@@ -38,7 +37,8 @@ from swarmlab.api import (
     PublishMode,
     Task,
 )
-from swarmlab.executors.docker import ContainerEngine
+from swarmlab.control_plane.agent.exec import ControllerOperation, Executed, Interrupt
+from swarmlab.own_cluster.executors.docker import ContainerEngine
 
 PREPARE, START, WAIT = ControllerOperation.PREPARE, ControllerOperation.START, ControllerOperation.WAIT
 SHUTDOWN, TERMINATE, REMOVE = ControllerOperation.SHUTDOWN, ControllerOperation.TERMINATE, ControllerOperation.REMOVE

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from executor_harness import a_config, a_secret, config_reference, secret_reference
 
-from swarmlab.agent.exec import Dependencies
 from swarmlab.api import (
     ConfigReference,
     ContainerSpec,
@@ -21,8 +20,9 @@ from swarmlab.api import (
     TaskId,
     TaskSpec,
 )
-from swarmlab.executors.task_files import TaskFile, TaskFiles, private_directory, task_files, unix_mode
-from swarmlab.executors.template import context
+from swarmlab.control_plane.agent.exec import Dependencies
+from swarmlab.own_cluster.executors.task_files import TaskFile, TaskFiles, private_directory, task_files, unix_mode
+from swarmlab.own_cluster.executors.template import context
 
 PASSWORD, MOTD = a_secret("password", b"hunter2"), a_config("motd", b"hello")
 T1 = TaskId("t1")

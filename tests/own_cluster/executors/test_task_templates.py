@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import Annotations, ExecutorError, NodeId, Platform, ServiceId, Task, TaskId
-from swarmlab.executors.template import context, expand
+from swarmlab.own_cluster.executors.template import context, expand
 
 TASK = Task(
     id=TaskId("t1"),

@@ -11,16 +11,16 @@ from typing import Any
 import pytest
 
 from swarmlab.api import NodeId, StateError
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.stored_logs import read_history
+from swarmlab.control_plane.node import NodeRecord
 from swarmlab.edges.disk import open_keys
 from swarmlab.edges.disk.database import open_database
 from swarmlab.edges.disk.encryption import ChecksummedPayloads
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.local_cluster.earlier_state import open_earlier_state
-from swarmlab.node import NodeRecord
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
+from swarmlab.own_cluster.daemon.stored_logs import read_history
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster.earlier_state import open_earlier_state
 
-STORED = Path(__file__).parents[1] / "compat/v1/alone.tar.gz"
+STORED = Path(__file__).parents[2] / "compat/v1/alone.tar.gz"
 MANAGER = NodeRecord(
     node_id=NodeId("manager"), cluster_id="cluster", listen_addr="127.0.0.1:1", advertise_addr="127.0.0.1:1"
 )

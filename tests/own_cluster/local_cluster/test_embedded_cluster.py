@@ -13,7 +13,6 @@ from child_processes import children
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent import Agent
 from swarmlab.api import (
     Annotations,
     ContainerSpec,
@@ -35,13 +34,14 @@ from swarmlab.api import (
     UnknownPlugin,
     seconds,
 )
-from swarmlab.component import Received, TimerFired
+from swarmlab.control_plane.agent import Agent
+from swarmlab.control_plane.manager.controlapi import create_network, create_service, remove_network, remove_service
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.loop_driver import FailureSignal
-from swarmlab.executors.task_files import MEMORY
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.controlapi import create_network, create_service, remove_network, remove_service
-from swarmlab.manager.dispatcher import Dispatcher
+from swarmlab.framework.component import Received, TimerFired
+from swarmlab.own_cluster.executors.task_files import MEMORY
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.sim import running_by_node
 
 

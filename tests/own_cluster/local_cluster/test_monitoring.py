@@ -22,11 +22,11 @@ from swarmlab.api import (
     TaskSpec,
     seconds,
 )
-from swarmlab.daemon import swarm_member
+from swarmlab.control_plane.manager.controlapi import create_service
 from swarmlab.edges.disk import SqliteRaftStorage
 from swarmlab.edges.grpc.client import Client
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.controlapi import create_service
+from swarmlab.own_cluster.daemon import swarm_member
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.serving.config import MetricsConfig
 
 #: Prometheus configuration of the documentation.

@@ -7,9 +7,9 @@ import pytest
 from test_embedded_cluster import deploy, node_is, runs, spec, until
 
 from swarmlab.api import HeartbeatRequest, Instant, NodeState, seconds
-from swarmlab.component import Effect, Event, Received
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.dispatcher import Dispatcher
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.framework.component import Effect, Event, Received
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.sim import running_by_node
 
 #: More than make a node flapping.

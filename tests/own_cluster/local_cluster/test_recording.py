@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from local_cluster.test_embedded_cluster import deploy, node_is, runs, spec, until
 from msgspec.structs import replace
+from own_cluster.local_cluster.test_embedded_cluster import deploy, node_is, runs, spec, until
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
@@ -26,12 +26,8 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.cli.main import main
-from swarmlab.edges.disk.recording import RecordingFile, frames_of
-from swarmlab.experiment.counterfactual import compute_counterfactual
-from swarmlab.experiment.replay import replay
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.controlapi import update_node, update_service
-from swarmlab.manager.recording.frames import (
+from swarmlab.control_plane.manager.controlapi import update_node, update_service
+from swarmlab.control_plane.recording.frames import (
     AnyFrame,
     CommitFrame,
     Gap,
@@ -40,10 +36,14 @@ from swarmlab.manager.recording.frames import (
     decode_frames,
     encode_frame,
 )
-from swarmlab.manager.recording.replayer import FrameReplayer
+from swarmlab.control_plane.recording.replayer import FrameReplayer
+from swarmlab.edges.disk.recording import RecordingFile, frames_of
+from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
+from swarmlab.laboratory.experiment.replay import replay
+from swarmlab.laboratory.traces import ENDLESS
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.serving.decision_feed import BATCH_SECONDS, DecisionFeed
-from swarmlab.traces import ENDLESS
-from swarmlab.traces.sources import open_trace
 
 PASSWORD = "hunter2"
 

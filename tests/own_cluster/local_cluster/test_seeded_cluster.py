@@ -7,7 +7,7 @@ from test_embedded_cluster import deploy, runs, spec, until
 
 from swarmlab import api
 from swarmlab.api.value import OrderedIds
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.sim import run_scenario, running_by_node
 
 

@@ -27,11 +27,11 @@ from swarmlab.api import (
     name_of,
     seconds,
 )
-from swarmlab.daemon.state_directory import StateDirectory
+from swarmlab.control_plane.manager.controlapi import create_service
 from swarmlab.edges.grpc.client import Client
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.local_cluster.cluster import TICK_MS
-from swarmlab.manager.controlapi import create_service
+from swarmlab.own_cluster.daemon.state_directory import StateDirectory
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster.cluster import TICK_MS
 
 
 def a_service(replicas: int) -> ServiceSpec:

@@ -1,12 +1,12 @@
 """A local cluster beside an Engine that it cannot use."""
 
 import pytest
-from executors.docker.mock_engine import MockEngine
+from own_cluster.executors.docker.mock_engine import MockEngine
 
 from swarmlab import api
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.local_cluster.simulated_tasks import decide_simulation
-from swarmlab.manager.controlapi.warnings import service_warnings
+from swarmlab.control_plane.manager.controlapi.warnings import service_warnings
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.own_cluster.local_cluster.simulated_tasks import decide_simulation
 
 
 @pytest.fixture

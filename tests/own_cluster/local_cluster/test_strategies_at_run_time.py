@@ -5,13 +5,13 @@ import time
 from pathlib import Path
 
 import pytest
-from local_cluster.test_embedded_cluster import deploy, runs, spec, until
 from msgspec.structs import replace
+from own_cluster.local_cluster.test_embedded_cluster import deploy, runs, spec, until
 from waiting import wait_until
 
 from swarmlab.api import Annotations, InvalidSpec
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.controlapi import choose_strategy
+from swarmlab.control_plane.manager.controlapi import choose_strategy
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.plugin import STRATEGY_LABEL
 from swarmlab.sim import running_by_node
 

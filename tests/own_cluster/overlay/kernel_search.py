@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.overlay.host import machine_id
-from swarmlab.overlay.process import OverlayProcess
-from swarmlab.overlay.state import OverlaySite, OverlayState
+from swarmlab.own_cluster.overlay.host import machine_id
+from swarmlab.own_cluster.overlay.process import OverlayProcess
+from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState
 
 STEPS = 120
 #: The process compares the kernel with its state every ten seconds.
@@ -136,7 +136,7 @@ class KernelSearch:
         for folder in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 is_ours = (folder / "ns/net").samefile("/proc/self/ns/net")
-                if is_ours and b"swarmlab.overlay.main" in (folder / "cmdline").read_bytes():
+                if is_ours and b"swarmlab.own_cluster.overlay.main" in (folder / "cmdline").read_bytes():
                     os.kill(int(folder.name), signal.SIGKILL)
 
     async def restart_node(self):

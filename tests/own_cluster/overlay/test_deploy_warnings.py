@@ -1,13 +1,13 @@
 """Settings that work on Docker Swarm, but not on swarmlab's own nodes, are named at the deployment."""
 
 import pytest
-from manager.allocator.allocator_harness import AllocatorHarness, network, node
 from msgspec.structs import replace
 from overlay_builders import overlay, own_node, service_on
+from scheduling.allocator.allocator_harness import AllocatorHarness, network, node
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, ClusterFacts, run_checks
-from swarmlab.manager.controlapi import service_warnings
+from swarmlab.control_plane.manager.controlapi import service_warnings
 
 WEB = service_on(overlay())
 

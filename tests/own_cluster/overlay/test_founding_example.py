@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines"), pytest.mark.timeout(600)]
 
-COINS = Path(__file__).parents[2] / "examples" / "dockercoins"
+COINS = Path(__file__).parents[3] / "examples" / "dockercoins"
 NODES = MANAGER, *WORKERS = ("n1", "n2", "n3")
 WAIT = ("--wait", "--timeout", f"{STEP_SECONDS:g}s")
 REPLICAS = {"redis": 1, "rng": 1, "hasher": 1, "webui": 1, "worker": 2}

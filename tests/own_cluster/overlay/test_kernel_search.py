@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.bench.overlay_change import measure_change
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, missing_tools
+from swarmlab.studies.bench.overlay_change import measure_change
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts, missing_tools
 
 MISSING = missing_tools("nft", "bridge")
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"the kernel's part of overlays needs {MISSING}")

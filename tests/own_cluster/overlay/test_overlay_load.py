@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.overlay_load import (
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.overlay_load import (
     CLIENT_FLAGS,
     IDLE,
     WEB_SERVER,
@@ -22,8 +22,8 @@ from swarmlab.bench.overlay_load import (
     start_in_task,
     to_monotonic,
 )
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.outages import SentRequest
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.outages import SentRequest
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines"), pytest.mark.timeout(600)]
 
@@ -37,7 +37,7 @@ MARGIN_SECONDS = 2.0
 #: A node process that was killed stays away for so long, which is too short for its node to be down.
 ABSENCE_SECONDS = 2.0
 WAIT = ("--wait", "--timeout", f"{STEP_SECONDS:g}s")
-BUILD = Path(__file__).parents[2] / "examples" / "dockercoins" / "build.sh"
+BUILD = Path(__file__).parents[3] / "examples" / "dockercoins" / "build.sh"
 UDP_SERVER = """
 import os, socket
 server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

@@ -7,23 +7,23 @@ from ipaddress import ip_network
 
 import pytest
 from fleet.earlier_release import unpack_release
-from manager.allocator.allocator_harness import AllocatorHarness, network, node
 from msgspec.structs import replace
 from overlay_builders import overlay, own_node, service_on, task_on
+from scheduling.allocator.allocator_harness import AllocatorHarness, network, node
 
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, ClusterFacts, run_checks
-from swarmlab.component import DELAY_TIMER, PostEvent, Received, Send, TimerFired
-from swarmlab.manager.controlapi import create_network, remove_network
-from swarmlab.manager.dispatcher.assignments import NodeStatusUpdate, _with_update
-from swarmlab.manager.dispatcher.dispatcher import _reached_at
-from swarmlab.manager.overlay_table import OverlayTable, all_records
-from swarmlab.manager.route_distributor import RouteDistributor, TasksWithdrawn
-from swarmlab.overlay.state import OverlayState, serving_addresses
+from swarmlab.control_plane.manager.controlapi import create_network, remove_network
+from swarmlab.control_plane.manager.dispatcher.assignments import NodeStatusUpdate, _with_update
+from swarmlab.control_plane.manager.dispatcher.dispatcher import _reached_at
+from swarmlab.control_plane.manager.overlay_table import OverlayTable, all_records
+from swarmlab.control_plane.manager.route_distributor import RouteDistributor, TasksWithdrawn
+from swarmlab.framework.component import DELAY_TIMER, PostEvent, Received, Send, TimerFired
+from swarmlab.framework.store import BecameLeader, ImmediateProposer, Store
+from swarmlab.framework.store.codec import decode_snapshot, encode_change, encode_entry, encode_snapshot
+from swarmlab.own_cluster.overlay.state import OverlayState, serving_addresses
 from swarmlab.plugin import Host
-from swarmlab.store import BecameLeader, ImmediateProposer, Store
-from swarmlab.store.codec import decode_snapshot, encode_change, encode_entry, encode_snapshot
 from swarmlab.testing import SchedulerHarness
 
 BACK = overlay()
@@ -256,7 +256,9 @@ def test_texts_of_a_node_do_not_reach_the_configuration_of_others():
 
 def test_the_last_release_refuses_a_store_with_an_overlay_and_reads_any_other(tmp_path):
     release = unpack_release("e66017d7", tmp_path)
-    program = "import sys; from swarmlab.store.codec import decode_snapshot as read; read(sys.stdin.buffer.read())"
+    program = (
+        "import sys; from swarmlab.framework.store.codec import decode_snapshot as read; read(sys.stdin.buffer.read())"
+    )
     store, put = new_store()
 
     def error_of_release():

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from overlay_builders import overlay
 
 from swarmlab import api
-from swarmlab.executors.docker.networks import overlay_dns
-from swarmlab.overlay import host
-from swarmlab.overlay.host import ResolverConfig, read_resolver_config
-from swarmlab.overlay.names import NameTable
-from swarmlab.overlay.probes import ProbeHistory
-from swarmlab.overlay.resolver import build_answer, query_servers
-from swarmlab.overlay.state import OverlaySite, OverlayState
-from swarmlab.overlay.wanted import MachineFacts, wanted_state
+from swarmlab.own_cluster.executors.docker.networks import overlay_dns
+from swarmlab.own_cluster.overlay import host
+from swarmlab.own_cluster.overlay.host import ResolverConfig, read_resolver_config
+from swarmlab.own_cluster.overlay.names import NameTable
+from swarmlab.own_cluster.overlay.probes import ProbeHistory
+from swarmlab.own_cluster.overlay.resolver import build_answer, query_servers
+from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState
+from swarmlab.own_cluster.overlay.wanted import MachineFacts, wanted_state
 
 FRONT = overlay("front", "10.70.1.0/24")
 BACK = replace(overlay("back"), spec=api.NetworkSpec(annotations=api.Annotations("Back"), internal=True))
@@ -142,7 +142,7 @@ def test_the_task_of_a_node_that_is_down_serves_while_its_machine_answers_and_no
     ],
 )
 def test_the_dns_settings_of_a_container(given, machine, settings, monkeypatch):
-    monkeypatch.setattr("swarmlab.executors.docker.networks.read_resolver_config", lambda: machine)
+    monkeypatch.setattr("swarmlab.own_cluster.executors.docker.networks.read_resolver_config", lambda: machine)
     assert overlay_dns(given, FRONT) == {"Dns": ["10.70.1.1"], **settings}
 
 
@@ -199,8 +199,10 @@ def test_the_name_servers_of_the_engine_come_before_those_of_the_machine(tmp_pat
     ],
 )
 async def test_an_outside_server_may_answer_after_the_next_one_was_queried(servers, answer, monkeypatch):
-    monkeypatch.setattr("swarmlab.overlay.resolver._NEXT_SERVER_SECONDS", 0.001)
-    monkeypatch.setattr("swarmlab.overlay.resolver._FORWARD_SECONDS", 0.01 if servers == ["silent"] else None)
+    monkeypatch.setattr("swarmlab.own_cluster.overlay.resolver._NEXT_SERVER_SECONDS", 0.001)
+    monkeypatch.setattr(
+        "swarmlab.own_cluster.overlay.resolver._FORWARD_SECONDS", 0.01 if servers == ["silent"] else None
+    )
     query, last_queried = dns.message.make_query("example.org", "A"), asyncio.Event()
 
     async def send(server, _):

@@ -11,9 +11,9 @@ from functools import partial
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import wait_until
+from swarmlab.studies.bench.engine_hosts import IMAGE, EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import wait_until
 
 MISSING = missing_for_engines("nft", "wg", "wireguard-go", "tcpdump")
 pytestmark = [pytest.mark.skipif(bool(MISSING), reason=f"overlays need {MISSING}"), pytest.mark.timeout(600)]

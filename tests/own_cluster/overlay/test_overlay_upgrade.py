@@ -8,10 +8,10 @@ import pytest
 from fleet.earlier_release import unpack_release
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import wait_until
-from swarmlab.bench.ports.hosts import read_text
+from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import wait_until
+from swarmlab.studies.bench.ports.hosts import read_text
 
 MISSING = missing_for_engines("nft")
 pytestmark = [pytest.mark.skipif(bool(MISSING), reason=f"overlays need {MISSING}"), pytest.mark.timeout(600)]
@@ -24,7 +24,11 @@ FETCH = ("wget", "-qO-", "http://web/hostname")
 
 
 def overlay_processes(host):
-    return [pid for pid in host.pids() if "swarmlab.overlay.main" in read_text(host.home / f"/proc/{pid}/cmdline")]
+    return [
+        pid
+        for pid in host.pids()
+        if "swarmlab.own_cluster.overlay.main" in read_text(host.home / f"/proc/{pid}/cmdline")
+    ]
 
 
 @pytest.mark.long

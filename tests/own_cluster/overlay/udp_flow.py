@@ -10,7 +10,7 @@ import sys
 import time
 from contextlib import suppress
 
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 PAUSE_SECONDS = 0.05
 

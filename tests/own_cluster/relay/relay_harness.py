@@ -17,8 +17,8 @@ from waiting import until
 
 from swarmlab import api
 from swarmlab.edges.tls.new_cluster import create_credentials
-from swarmlab.relay.control import RelayCredentials
-from swarmlab.relay.process import RelayProcess
+from swarmlab.own_cluster.relay.control import RelayCredentials
+from swarmlab.own_cluster.relay.process import RelayProcess
 
 #: A relay reports failures within 2 s, and forgets those of clients after a minute.
 FAILURE_SECONDS = 100
@@ -139,7 +139,7 @@ DAEMON = """
 import asyncio, sys
 from pathlib import Path
 from swarmlab import api
-from swarmlab.relay.process import RelayProcess
+from swarmlab.own_cluster.relay.process import RelayProcess
 
 async def main():
     directory, port, address = sys.argv[1:]

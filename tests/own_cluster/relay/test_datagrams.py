@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from relay_harness import RelayHarness, UdpTask, route, set_credentials
 
 from swarmlab import api
-from swarmlab.relay.datagrams import DatagramFlow, FlowTable
+from swarmlab.own_cluster.relay.datagrams import DatagramFlow, FlowTable
 
 
 class UdpClient:

@@ -9,7 +9,7 @@ from free_ports import free_port
 from relay_harness import route
 from waiting import until
 
-from swarmlab.relay import listeners
+from swarmlab.own_cluster.relay import listeners
 
 
 async def test_a_taken_port_is_tried_again_after_pauses(monkeypatch: pytest.MonkeyPatch) -> None:

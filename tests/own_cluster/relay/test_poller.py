@@ -10,12 +10,12 @@ import pytest
 from relay_harness import new_credentials
 
 from swarmlab import api
-from swarmlab.relay.connection_listener import ConnectionListener
-from swarmlab.relay.link import LinkStream, RelayLink, TaskAddress
-from swarmlab.relay.peer import RelayPeer
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.stream import SocketEnd, join
-from swarmlab.relay.tls import RelayTls, TlsHandshake
+from swarmlab.own_cluster.relay.connection_listener import ConnectionListener
+from swarmlab.own_cluster.relay.link import LinkStream, RelayLink, TaskAddress
+from swarmlab.own_cluster.relay.peer import RelayPeer
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.stream import SocketEnd, join
+from swarmlab.own_cluster.relay.tls import RelayTls, TlsHandshake
 
 
 class EchoTask(SocketEnd):

@@ -21,9 +21,9 @@ from relay_harness import (
 )
 
 from swarmlab import api
-from swarmlab.relay.connector import TaskConnector
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.tls import RelayTls
+from swarmlab.own_cluster.relay.connector import TaskConnector
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.tls import RelayTls
 
 MEGABYTE = 1 << 20
 

@@ -22,11 +22,11 @@ from relay_harness import (
 )
 
 from swarmlab import api
-from swarmlab.relay.link import LinkStream, TaskAddress
-from swarmlab.relay.peer import RelayPeer
-from swarmlab.relay.poller import Poller
-from swarmlab.relay.stream import SocketEnd, join
-from swarmlab.relay.tls import RelayTls
+from swarmlab.own_cluster.relay.link import LinkStream, TaskAddress
+from swarmlab.own_cluster.relay.peer import RelayPeer
+from swarmlab.own_cluster.relay.poller import Poller
+from swarmlab.own_cluster.relay.stream import SocketEnd, join
+from swarmlab.own_cluster.relay.tls import RelayTls
 
 
 async def test_a_task_on_another_node_answers_through_its_relay(tmp_path: Path) -> None:

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import PluginError, Unsupported
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.experiment.runs import CandidateLimits, Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.experiment.versions import check_out
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.versions import check_out
 from swarmlab.plugin import Host, reload_plugins
 from swarmlab.plugin.hosting.file_import import import_file, read_sources
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from swarmlab.testing.hash_seed import find_hash_differences
 

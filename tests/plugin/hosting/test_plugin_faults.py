@@ -1,6 +1,6 @@
 """Fault injection for plugins: a live host continues and names them, a strict one raises.
 
-`tests/edges/plugins/test_plugin_process.py` has those that need the real process.
+`tests/plugin/hosting/processes/test_plugin_process.py` has those that need the real process.
 """
 
 import sys

@@ -37,8 +37,8 @@ from swarmlab.plugin import (
     hookspecs,
     merge_scores,
 )
-from swarmlab.plugin.hosting.job_placer import TurnUpdate
 from swarmlab.plugin.hosting.loading import Catalog, load_installed
+from swarmlab.plugin.hosting.queues.job_placer import TurnUpdate
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]
@@ -148,7 +148,7 @@ def test_swarmlab_speed() -> None:
 
 
 def test_swarmlab_power() -> None:
-    """Only one plugin switches machines. Its calls are in tests/experiment/test_sleeping_machines.py."""
+    """Only one plugin switches machines. Its calls are in tests/laboratory/experiment/test_sleeping_machines.py."""
     with pytest.raises(PluginError, match="switches machines, and so does a"):
         a_host(a=plugin(power=lambda: None), b=plugin(power=lambda: None))
 
@@ -159,7 +159,7 @@ def test_swarmlab_metrics() -> None:
 
 
 def test_swarmlab_measure() -> None:
-    """Two plugins cannot share a name. The calls of a run are in tests/experiment/test_usage_of_runs.py."""
+    """Two plugins cannot share a name. The calls of a run are in tests/laboratory/experiment/test_usage_of_runs.py."""
     host = a_host(a=plugin(measure=lambda: {"heat": (2, "lower")}), b=plugin(measure=lambda: {"heat": 3}))
     with pytest.raises(PluginError, match="gave heat, as a does"):
         host.sample_measures(None)

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant, PluginError, UnknownPlugin
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.manager.recording.frames import PluginHostConfig
-from swarmlab.node.plugin_admin import PluginAdmin
+from swarmlab.control_plane.node.plugin_admin import PluginAdmin
+from swarmlab.control_plane.recording.frames import PluginHostConfig
 from swarmlab.plugin import FaultPolicy, Host, reload_plugins, with_default_plugins
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 PLUGIN = """

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.plugin import Host, reload_plugins
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 
 FILE = "./mine.py"
 FILTER = "@hookimpl\ndef swarmlab_filter(nodes): pass\n"

@@ -38,9 +38,9 @@ from swarmlab.api import (
     TaskStatus,
     Update,
 )
-from swarmlab.component import Effect, Event, Propose, Proposed, Record, SetTimer
-from swarmlab.manager.allocator import Allocator
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.framework.component import Effect, Event, Propose, Proposed, Record, SetTimer
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.scheduling.allocator import Allocator
 
 
 @dataclass

@@ -17,8 +17,8 @@ from swarmlab.api import (
     TaskState,
     TaskStatus,
 )
-from swarmlab.component import Proposed, TimerFired
-from swarmlab.manager.allocator import Allocator
+from swarmlab.framework.component import Proposed, TimerFired
+from swarmlab.scheduling.allocator import Allocator
 
 
 @pytest.fixture

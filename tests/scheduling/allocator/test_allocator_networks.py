@@ -34,8 +34,8 @@ from swarmlab.api import (
     VirtualIP,
 )
 from swarmlab.api.networks import PROCESS_NETWORK
-from swarmlab.component import Proposed, TimerFired
-from swarmlab.manager.allocator import Allocator
+from swarmlab.framework.component import Proposed, TimerFired
+from swarmlab.scheduling.allocator import Allocator
 
 VNI = "com.docker.network.driver.overlay.vxlanid_list"
 

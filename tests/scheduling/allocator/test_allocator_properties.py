@@ -27,8 +27,8 @@ from swarmlab.api import (
     TaskState,
     TaskStatus,
 )
-from swarmlab.component import Propose, Proposed, TimerFired
-from swarmlab.manager.allocator import Allocator
+from swarmlab.framework.component import Propose, Proposed, TimerFired
+from swarmlab.scheduling.allocator import Allocator
 
 NETWORKS = ("a", "b", "c")
 NODES = ("n1", "n2")

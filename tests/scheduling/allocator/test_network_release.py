@@ -7,7 +7,7 @@ from allocator_harness import AllocatorHarness, network, node, service, task
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.controlapi import create_network, get_network, list_networks, remove_network
+from swarmlab.control_plane.manager.controlapi import create_network, get_network, list_networks, remove_network
 
 
 def set_task(harness, name, state):

@@ -14,18 +14,18 @@ from msgspec.structs import replace
 from task_invariants import LIVE, check
 
 from swarmlab import api
-from swarmlab.component import CancelTimer, ComponentRunner, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.moves import MOVE_TO, MovesRequested
-from swarmlab.manager.orchestrator import (
+from swarmlab.framework.component import CancelTimer, ComponentRunner, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Entry, ProposalResult, Snapshot, Store
+from swarmlab.plugin import Move
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.moves import MOVE_TO, MovesRequested
+from swarmlab.scheduling.orchestrator import (
     ConstraintEnforcer,
     GlobalOrchestrator,
     JobsOrchestrator,
     ReplicatedOrchestrator,
     TaskReaper,
 )
-from swarmlab.plugin import Move
-from swarmlab.store import EMPTY, BecameLeader, Committed, Entry, ProposalResult, Snapshot, Store
 
 START = api.Instant(1_000_000 * api.SECOND)
 #: Time from a commit to the next step of the model.

@@ -1,9 +1,9 @@
 """Invariants of tasks, which hold after every commit of any component."""
 
 from swarmlab.api import Change, ChangeKind, Instant, Service, Task, TaskState
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.orchestrator.slots import ServiceContext
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
 
 LIVE = TaskState.COMPLETE
 

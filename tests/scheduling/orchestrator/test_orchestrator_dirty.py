@@ -24,7 +24,7 @@ from swarmlab.api import (
     TaskStatus,
     Version,
 )
-from swarmlab.manager.orchestrator.slots import DirtyCheck
+from swarmlab.scheduling.orchestrator.slots import DirtyCheck
 from swarmlab.testing import a_view
 
 SPEC = TaskSpec(container=ContainerSpec(image="v1"))

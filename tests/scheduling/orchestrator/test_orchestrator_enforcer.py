@@ -30,10 +30,10 @@ from swarmlab.api import (
     TaskStatus,
     Update,
 )
-from swarmlab.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.orchestrator import ConstraintEnforcer
-from swarmlab.manager.orchestrator.cleanup import find_violating_tasks
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.framework.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.scheduling.orchestrator import ConstraintEnforcer
+from swarmlab.scheduling.orchestrator.cleanup import find_violating_tasks
 
 GONE = "assigned node no longer meets constraints"
 

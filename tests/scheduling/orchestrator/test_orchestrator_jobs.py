@@ -23,10 +23,10 @@ from swarmlab.api import (
     TaskState,
     Version,
 )
-from swarmlab.component import Propose, Proposed, Record
-from swarmlab.manager.orchestrator import JobsOrchestrator
-from swarmlab.manager.orchestrator.jobs import JobProgress, JobSlotState
-from swarmlab.store import EMPTY, BecameLeader, apply
+from swarmlab.framework.component import Propose, Proposed, Record
+from swarmlab.framework.store import EMPTY, BecameLeader, apply
+from swarmlab.scheduling.orchestrator import JobsOrchestrator
+from swarmlab.scheduling.orchestrator.jobs import JobProgress, JobSlotState
 
 S = SECOND
 

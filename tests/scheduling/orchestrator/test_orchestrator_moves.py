@@ -23,8 +23,8 @@ from swarmlab.api import (
     UpdateConfig,
     UpdateOrder,
 )
-from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_SINCE, MOVE_TO, running_since
 from swarmlab.plugin import Move
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON, MOVE_SINCE, MOVE_TO, running_since
 
 S = SECOND
 

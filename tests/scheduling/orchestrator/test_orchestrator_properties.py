@@ -33,7 +33,7 @@ from swarmlab.api import (
     UpdateOrder,
     UpdateState,
 )
-from swarmlab.manager.orchestrator.slots import node_keeps_tasks
+from swarmlab.scheduling.orchestrator.slots import node_keeps_tasks
 
 #: Without the phase "explain", which takes long here.
 PHASES = (Phase.explicit, Phase.generate, Phase.shrink)

@@ -35,10 +35,10 @@ from swarmlab.api import (
     Update,
     Version,
 )
-from swarmlab.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.orchestrator import TaskReaper
-from swarmlab.manager.orchestrator.cleanup import BATCH_SIZE, tasks_to_delete
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.framework.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.scheduling.orchestrator import TaskReaper
+from swarmlab.scheduling.orchestrator.cleanup import BATCH_SIZE, tasks_to_delete
 
 S = SECOND
 WEB = Service(id=ServiceId("web"), spec=a_spec())

@@ -38,11 +38,11 @@ from swarmlab.api import (
     Version,
     new_id,
 )
-from swarmlab.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.orchestrator import ReplicatedOrchestrator
-from swarmlab.manager.orchestrator.orchestrator import MOST_NEW_TASKS
-from swarmlab.manager.orchestrator.services import choose_slots_to_keep, free_slot_numbers
-from swarmlab.store import EMPTY, BecameLeader, Committed, apply
+from swarmlab.framework.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, apply
+from swarmlab.scheduling.orchestrator import ReplicatedOrchestrator
+from swarmlab.scheduling.orchestrator.orchestrator import MOST_NEW_TASKS
+from swarmlab.scheduling.orchestrator.services import choose_slots_to_keep, free_slot_numbers
 
 CLUSTER = Cluster(
     id=ClusterId("c1"),

@@ -29,8 +29,8 @@ from swarmlab.api import (
     Version,
 )
 from swarmlab.api import Node as ApiNode
-from swarmlab.manager.orchestrator.slots import may_restart, restart_attempts, restart_delay, restart_time
-from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.scheduling.orchestrator.slots import may_restart, restart_attempts, restart_delay, restart_time
 
 ANY, ON_FAILURE, NONE = RestartCondition.ANY, RestartCondition.ON_FAILURE, RestartCondition.NONE
 S = SECOND

@@ -30,10 +30,10 @@ from swarmlab.api import (
     UpdateStatus,
     Version,
 )
-from swarmlab.manager.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot, replace_tasks
-from swarmlab.manager.orchestrator.slots import ServiceContext, ServiceContexts
-from swarmlab.manager.task_states import SlotKey
-from swarmlab.store import EMPTY, apply
+from swarmlab.framework.store import EMPTY, apply
+from swarmlab.scheduling.facts.task_states import SlotKey
+from swarmlab.scheduling.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot, replace_tasks
+from swarmlab.scheduling.orchestrator.slots import ServiceContext, ServiceContexts
 
 S = SECOND
 KEY = SlotKey(ServiceId("web"), 1)

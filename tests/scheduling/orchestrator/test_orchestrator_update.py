@@ -22,7 +22,7 @@ from swarmlab.api import (
     UpdateState,
     UpdateStatus,
 )
-from swarmlab.manager.orchestrator.update import monitor_time, timeout_of
+from swarmlab.scheduling.orchestrator.update import monitor_time, timeout_of
 
 S = SECOND
 START_FIRST = UpdateOrder.START_FIRST

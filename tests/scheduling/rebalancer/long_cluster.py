@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent import agent
-from swarmlab.manager import controlapi
-from swarmlab.manager.rebalancer import configure, load_state
+from swarmlab.control_plane.agent import agent
+from swarmlab.control_plane.manager import controlapi
+from swarmlab.scheduling.rebalancer import configure, load_state
 from swarmlab.sim.checkers import running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.scenarios.expectations import find_service

@@ -34,12 +34,22 @@ from swarmlab.api import (
     Update,
     Version,
 )
-from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.moves import MOVE_FROM, MOVE_TO, MovesRequested, ReturnRequested, is_move
-from swarmlab.manager.orchestrator.move_tracker import MoveTracker
-from swarmlab.manager.rebalancer import Rebalancer, configure
+from swarmlab.framework.component import (
+    CancelTimer,
+    Effect,
+    Event,
+    PostEvent,
+    Propose,
+    Proposed,
+    Record,
+    SetTimer,
+    TimerFired,
+)
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO, MovesRequested, ReturnRequested, is_move
+from swarmlab.scheduling.orchestrator.move_tracker import MoveTracker
+from swarmlab.scheduling.rebalancer import Rebalancer, configure
 
 #: Seconds for which a new task is monitored by default.
 MONITOR = 5

@@ -4,15 +4,15 @@ import pytest
 from long_cluster import silent_agents  # noqa: F401
 from test_progress_with_features import RandomFeatures
 
-from swarmlab.edges.plugins.plugin_process import _ProcessConnection
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import open_host, simulate
-from swarmlab.manager.rebalancer import automatic_plans
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.proposer_rules import ProposerRules, create_view
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import open_host, simulate
 from swarmlab.plugin import MINUTE, TaskState
+from swarmlab.plugin.hosting.processes.plugin_process import _ProcessConnection
+from swarmlab.scheduling.rebalancer import automatic_plans
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 
 

@@ -8,8 +8,8 @@ import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
-from swarmlab.manager.rebalancer import pause, resume
 from swarmlab.plugin import Host, Limit, Move, Refusals, hookimpl
+from swarmlab.scheduling.rebalancer import pause, resume
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 
 SINGLE = {"swarmlab.rebalance.allow": "one-replica"}

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab.api import SECOND, Availability, Instant, NodeId, NodeSpec, NodeState, NodeStatus
-from swarmlab.manager.controlapi.nodes import stop_by_user
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.control_plane.manager.controlapi.nodes import stop_by_user
+from swarmlab.framework.store import BecameLeader
 from swarmlab.plugin import ClusterView, Host, Moves, Trigger
-from swarmlab.store import BecameLeader
+from swarmlab.scheduling.rebalancer import Rebalancer
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.state import load_state
 
 N2 = NodeId("n2")
 

@@ -37,10 +37,10 @@ from swarmlab.api import (
     TaskId,
     TaskState,
 )
-from swarmlab.manager.mirrored_moves import repeat_settings
-from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, load_state, pause, resume
-from swarmlab.manager.rebalancer.state import state_changes
+from swarmlab.control_plane.virtual.mirrored_moves import repeat_settings
 from swarmlab.plugin import Move, Moves, Trigger
+from swarmlab.scheduling.rebalancer import ManualPlans, PlanRequested, load_state, pause, resume
+from swarmlab.scheduling.rebalancer.state import state_changes
 
 
 @pytest.fixture

@@ -5,9 +5,9 @@ from itertools import product
 import pytest
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.pauses import MAX_HOLDERS, Pauses
-from swarmlab.manager.rebalancer.state import RebalancerState, load_state, release_pause, state_changes
-from swarmlab.store import EMPTY, apply
+from swarmlab.framework.store import EMPTY, apply
+from swarmlab.scheduling.rebalancer.pauses import MAX_HOLDERS, Pauses
+from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state, release_pause, state_changes
 
 
 def test_no_reason_adds_or_hides_a_holder():

@@ -2,10 +2,10 @@
 
 import pytest
 
-from swarmlab.component import CancelTimer, SetTimer
-from swarmlab.component.runner import RETRY_TIMER
-from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
+from swarmlab.framework.component import CancelTimer, SetTimer
+from swarmlab.framework.component.runner import RETRY_TIMER
 from swarmlab.plugin import Trigger
+from swarmlab.scheduling.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 
 
 @pytest.fixture

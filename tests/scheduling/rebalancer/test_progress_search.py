@@ -1,6 +1,6 @@
 """Search for progress: weeks of ordinary events, without an operator. Doing nothing fails here.
 
-`pytest tests/manager/rebalancer/test_progress_search.py --times 125` examines 500 weeks for each strategy.
+`pytest tests/scheduling/rebalancer/test_progress_search.py --times 125` examines 500 weeks for each strategy.
 """
 
 import random

@@ -1,6 +1,6 @@
 """Search for progress with several features together: nodes fail and return, and then no useful move may be left.
 
-`pytest tests/manager/rebalancer/test_progress_with_features.py --times 25` examines 300 seeds for each strategy.
+`pytest tests/scheduling/rebalancer/test_progress_with_features.py --times 25` examines 300 seeds for each strategy.
 """
 
 import random
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from progress_judge import ProgressJudge
 
 from swarmlab import api
-from swarmlab.component.virtual_time import RandomDuration
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host, Refusals, Sample, Samples, Scores, hookimpl
 from swarmlab.sim.checkers import running_by_node
 from swarmlab.sim.scenarios.expectations import find_service

@@ -7,8 +7,8 @@ import pytest
 from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
-from swarmlab.manager.rebalancer import pause, resume
 from swarmlab.plugin import Host, Limit, Move, Moves, Refusals, Strategy, hookimpl
+from swarmlab.scheduling.rebalancer import pause, resume
 
 
 def cluster_with(*proposers, strategy="spread", every=0, nodes=2, replicas=7, strict=True, **hooks):

@@ -5,7 +5,8 @@ from msgspec.structs import replace
 from rebalancer_harness import MONITOR, RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab.api import Annotations, Extension, ExtensionId, NodeId, NodeState, Reason, TaskId, TaskState
-from swarmlab.manager.moves import (
+from swarmlab.plugin import Move, Moves
+from swarmlab.scheduling.moves import (
     PROMISE_KIND,
     MoveBegun,
     MoveEnded,
@@ -13,8 +14,7 @@ from swarmlab.manager.moves import (
     MovesQueued,
     to_promise_resource,
 )
-from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Move, Moves
+from swarmlab.scheduling.rebalancer.state import load_state
 
 
 @pytest.fixture

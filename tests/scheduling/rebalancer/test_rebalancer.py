@@ -25,11 +25,11 @@ from swarmlab.api import (
     UpdateState,
     UpdateStatus,
 )
-from swarmlab.component import TimerFired
-from swarmlab.manager.rebalancer import Rebalancer
+from swarmlab.framework.component import TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader
 from swarmlab.plugin import Catalog, Choices, ClusterView, Host, Move, Moves, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.move_rules import ONLY_REPLICA
-from swarmlab.store import EMPTY, BecameLeader
+from swarmlab.scheduling.rebalancer import Rebalancer
 
 
 @pytest.fixture

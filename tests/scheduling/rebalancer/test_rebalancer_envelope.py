@@ -28,8 +28,8 @@ from swarmlab.api import (
     UpdateConfig,
     UpdateOrder,
 )
-from swarmlab.manager.rebalancer import ManualPlans, Rebalancer, load_state, resume
 from swarmlab.plugin import Host, Move, Strategy, Trigger
+from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer, load_state, resume
 
 
 @pytest.fixture

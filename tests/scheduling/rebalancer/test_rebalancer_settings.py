@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import MINUTE, Duration, Instant, InvalidSpec
-from swarmlab.manager.rebalancer.settings import RebalancerSettings, format_settings, with_settings
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, with_settings
 
 
 def test_settings_are_read_as_they_are_shown() -> None:

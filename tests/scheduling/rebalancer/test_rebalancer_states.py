@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab import api
-from swarmlab.manager.moves import MoveEnded, PlanOutdated, TaskDisturbed
-from swarmlab.manager.rebalancer import rebalancer
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.plugin import Host, Moves, Trigger
+from swarmlab.scheduling.moves import MoveEnded, PlanOutdated, TaskDisturbed
+from swarmlab.scheduling.rebalancer import rebalancer
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.settings import with_settings
 
 _LINES = [line for line in (rebalancer.__doc__ or "").splitlines() if line.startswith("| ")][1:]
 ROWS = [[line.split("|")[column].strip() for column in (1, 2, 4)] for line in _LINES]

@@ -3,9 +3,9 @@
 import pytest
 
 from swarmlab.api import MINUTE, Annotations, Node, NodeSpec, OutOfSequence, RebalanceOrder, TaskState
-from swarmlab.manager.rebalancer import ManualPlans, Rebalancer
+from swarmlab.framework.store import BecameLeader
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger, UnmovedService
-from swarmlab.store import BecameLeader
+from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

@@ -8,7 +8,7 @@ from long_cluster import LongCluster, silent_agents  # noqa: F401
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component.virtual_time import RandomDuration
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host, Refusals, hookimpl
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.sim.scenarios.scenario import UpdateEntry

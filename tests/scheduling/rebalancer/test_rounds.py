@@ -4,12 +4,12 @@ import pytest
 from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
-from swarmlab.manager.rebalancer import RebalancerState
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
-from swarmlab.manager.rebalancer.vetting import CIRCLE
 from swarmlab.plugin import Host, Move, Moves, Trigger
+from swarmlab.scheduling.rebalancer import RebalancerState
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.guards.vetting import CIRCLE
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 

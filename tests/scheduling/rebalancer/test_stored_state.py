@@ -20,8 +20,8 @@ from swarmlab.api import (
     Resource,
     TaskState,
 )
-from swarmlab.manager.rebalancer import load_state, pause, resume
 from swarmlab.plugin import Trigger
+from swarmlab.scheduling.rebalancer import load_state, pause, resume
 
 
 @pytest.fixture

@@ -6,9 +6,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import Node, Service, Task, TaskState
-from swarmlab.manager.constraint import Constraints, node_attribute
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Term, parse_term
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.constraint import Constraints, node_attribute
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 HOSTS = {name: Host.load(name, ["affinity"], strict=True) for name in ("spread", "binpack", "random")}

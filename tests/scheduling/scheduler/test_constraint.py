@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmlab.api import InvalidSpec, Node, NodeRole, Platform
-from swarmlab.manager.constraint import Constraints, canonical_key, node_attribute
+from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
 from swarmlab.testing import a_node
 
 NODE = a_node(

@@ -7,7 +7,8 @@ import msgspec
 import pytest
 
 from swarmlab.api import NodeId, NodeState, Service, Task, TaskId, TaskState
-from swarmlab.manager.scheduler.decision_history import (
+from swarmlab.plugin import Group, Host, NodeTable, Refusals, hookimpl, with_default_plugins
+from swarmlab.scheduling.scheduler.decision_history import (
     AS_A_WHOLE,
     BY_ORDER,
     LEVELS,
@@ -19,7 +20,6 @@ from swarmlab.manager.scheduler.decision_history import (
     LazyDecisionRecord,
     derive_counts,
 )
-from swarmlab.plugin import Group, Host, NodeTable, Refusals, hookimpl, with_default_plugins
 from swarmlab.testing import MIB, START, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 #: Strategies whose plans follow from an order of the nodes.

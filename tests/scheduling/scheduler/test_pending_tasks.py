@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import Annotations, Endpoint, Instant, Meta, NodeId, PortConfig, Task, TaskId, TaskState, Version
-from swarmlab.manager.job_labels import JOB_LABEL
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.scheduler.columns.demand import group_key
-from swarmlab.manager.scheduler.pending_tasks import PendingTasks, group_tasks
-from swarmlab.manager.task_states import age_key
+from swarmlab.scheduling.facts.job_labels import JOB_LABEL
+from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.scheduler.columns.demand import group_key
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, group_tasks
 from swarmlab.testing import a_service, a_task
 
 

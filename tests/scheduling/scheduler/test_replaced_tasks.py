@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from swarmlab.api import SECOND, ServiceId, Task, TaskId, TaskState
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.sim.scenarios.scenario_runner import run_scenario
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task
 

@@ -7,18 +7,18 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
-from swarmlab.experiment.runs import CandidateLimits, Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.moves import MOVE_FROM, MOVE_SINCE
-from swarmlab.manager.scheduler.run_times import (
+from swarmlab.framework.store import decode_snapshot, encode_snapshot
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.plugin import AGE_CLASSES, Move, Moves, Reservation, RunTimeHistory, RunTimes, declared_run_time
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_SINCE
+from swarmlab.scheduling.scheduler.run_times import (
     MAX_ENDED,
     MAX_SERVICES,
     MAX_SIZES,
     RUN_TIMES_KIND,
     load_run_times,
 )
-from swarmlab.plugin import AGE_CLASSES, Move, Moves, Reservation, RunTimeHistory, RunTimes, declared_run_time
-from swarmlab.store import decode_snapshot, encode_snapshot
 from swarmlab.testing import CPU, MIB, ManualProposer, SchedulerHarness, a_history, a_node, a_service, a_task, a_view
 
 WEB = a_service("web", cpus=1)

@@ -24,10 +24,10 @@ from swarmlab.api import (
     TaskState,
     Version,
 )
-from swarmlab.component import CancelTimer, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.scheduler import Scheduler
+from swarmlab.framework.component import CancelTimer, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Host
-from swarmlab.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.testing import (
     CPU,
     ManualProposer,

@@ -25,10 +25,10 @@ from swarmlab.api import (
     TaskState,
     VolumeOptions,
 )
-from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.columns.demand import to_group
-from swarmlab.manager.scheduler.filters import count_shortages, format_shortage, pending_reason
 from swarmlab.plugin import Host, Refusals
+from swarmlab.scheduling.scheduler import filters
+from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.filters import count_shortages, format_shortage, pending_reason
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task
 
 HOST = Host.load("spread", strict=True)

@@ -14,10 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import Availability, Node, NodeState, Platform, Service, Task, TaskState
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Move, Moves, Placement, Plan
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_spec, a_task, tasks_of
 
 NAMES = (

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from swarmlab.api import Task, TaskState
-from swarmlab.component import Propose
+from swarmlab.framework.component import Propose
 from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

@@ -9,8 +9,8 @@ from swarmlab_strategies.binpack import _pack
 from swarmlab_strategies.score_columns import share
 from swarmlab_strategies.spread import spread
 
-from swarmlab.bench.scheduler import ALL_HOOKS
 from swarmlab.plugin import Host, Placement, ServiceId, with_default_plugins
+from swarmlab.studies.bench.scheduler import ALL_HOOKS
 from swarmlab.testing import random_case
 
 

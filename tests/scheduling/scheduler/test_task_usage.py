@@ -5,9 +5,9 @@ import random
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.plugin import Host, TaskUsage
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view
 
 

@@ -15,14 +15,14 @@ from prometheus_client.exposition import choose_encoder
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import Changes, Delete, Node, NodeId, Task
-from swarmlab.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
-from swarmlab.bench.solver_load import light_service
-from swarmlab.component import derived_rng
-from swarmlab.edges.http import MetricsServer, MetricsSource
-from swarmlab.edges.http.exposition import FORMATS, NEW, PIECE, STEP, Exporter
-from swarmlab.metrics.openmetrics_writer import metric_families
-from swarmlab.metrics.registry import Distribution, Labels, LazyGauge, MetricsSnapshot
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.metrics.openmetrics_writer import metric_families
+from swarmlab.framework.metrics.registry import Distribution, Labels, LazyGauge, MetricsSnapshot
 from swarmlab.plugin import Host
+from swarmlab.serving.http import MetricsServer, MetricsSource
+from swarmlab.serving.http.exposition import FORMATS, NEW, PIECE, STEP, Exporter
+from swarmlab.studies.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
+from swarmlab.studies.bench.solver_load import light_service
 
 #: Series of all kinds that the library treats differently, and names that it changes.
 ACCEPTED = (

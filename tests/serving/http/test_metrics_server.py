@@ -30,11 +30,11 @@ from swarmlab.api import (
     NodeStatus,
     StateError,
 )
-from swarmlab.edges.http import MetricsServer, MetricsSource, ScrapeTarget, cluster_targets
-from swarmlab.edges.http.exposition import PIECE
-from swarmlab.edges.http.routes import TARGETS
 from swarmlab.edges.tls.https_context import https_context
-from swarmlab.metrics.registry import Distribution, MetricsSnapshot
+from swarmlab.framework.metrics.registry import Distribution, MetricsSnapshot
+from swarmlab.serving.http import MetricsServer, MetricsSource, ScrapeTarget, cluster_targets
+from swarmlab.serving.http.exposition import PIECE
+from swarmlab.serving.http.routes import TARGETS
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 

@@ -1,4 +1,4 @@
-"""Checks the page's forecasts on random live clusters: python tests/page/measure_forecasts.py [FIRST_SEED [CLUSTERS]]
+"""Checks the page's forecasts on random live clusters: python tests/serving/page/measure_forecasts.py [FIRST_SEED [CLUSTERS]]
 
 The pointer rests on a node, and the picture says where tasks would go. Then the node dies. The exit code is 1 if they
 go elsewhere.
@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).parents[2]))
 from browser import start_browser
 from live_cluster import LiveCluster, live_cluster
 from live_page import drawn_places, open_live_page, point_at, real_places, wanted_tasks

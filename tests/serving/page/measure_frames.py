@@ -1,4 +1,4 @@
-"""Measures how smoothly a browser draws the map: python tests/page/measure_frames.py
+"""Measures how smoothly a browser draws the map: python tests/serving/page/measure_frames.py
 
 1,000 nodes with 10,000 tasks, two strategies side by side. First a story plays, then tasks of a live cluster change.
 At last a server has such a cluster: the time until its first picture, and that of searches.
@@ -13,13 +13,13 @@ from typing import Any
 
 import msgspec
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).parents[2]))
 from browser import PAGE_OBJECT, open_browser
 
-from swarmlab.bench.pages import serve_page
-from swarmlab.bench.scrape import SteadyDecisions
-from swarmlab.page import Beat, Scene, StrategyPanel, page_html
-from swarmlab.page.scene import PageNode, PageService, SlotChange
+from swarmlab.serving.page import Beat, Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import PageNode, PageService, SlotChange
+from swarmlab.studies.bench.pages import serve_page
+from swarmlab.studies.bench.scrape import SteadyDecisions
 
 NODES, TASKS, RACKS = 1000, 10_000, 20
 #: Two strategies; the second one moves the tasks of a rack back to it.

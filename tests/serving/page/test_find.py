@@ -4,8 +4,8 @@ from pathlib import Path
 
 from browser import open_page, start_browser
 
-from swarmlab.page import Scene, StrategyPanel, page_html
-from swarmlab.page.scene import PageNode, PageService
+from swarmlab.serving.page import Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import PageNode, PageService
 
 LONG = "payments-" + 20 * "very-" + "long"
 

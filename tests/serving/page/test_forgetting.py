@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from swarmlab import api
-from swarmlab.bench.scrape import SteadyDecisions
-from swarmlab.bench.solver_load import light_service
-from swarmlab.page import LiveScene, PageSource, StrategyPanel, live_scene
-from swarmlab.page.scene import forget_before
-from swarmlab.page.service_troubles import TASKS
+from swarmlab.framework.store import Store
+from swarmlab.serving.page import LiveScene, PageSource, StrategyPanel, live_scene
+from swarmlab.serving.page.scene import forget_before
+from swarmlab.serving.page.service_troubles import TASKS
 from swarmlab.sim.scenarios.scenes import record_scene
-from swarmlab.store import Store
+from swarmlab.studies.bench.scrape import SteadyDecisions
+from swarmlab.studies.bench.solver_load import light_service
 
 
 def _end(panel: StrategyPanel) -> tuple[dict[str, tuple[str | None, str]], dict[str, str]]:

@@ -8,7 +8,7 @@ from live_page import FAULTS, section
 from overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
-from swarmlab.page import LiveScene, PageSource, page_html
+from swarmlab.serving.page import LiveScene, PageSource, page_html
 from swarmlab.testing import SchedulerHarness
 
 #: Reads the scene of a saved page as a live one, and adds news as the feed does.

@@ -8,12 +8,12 @@ import pytest
 from browser import PAGE_OBJECT, node_of, open_page, start_browser
 from live_page import FAULTS
 
-from swarmlab.experiment.reports.run_scenes import scenario_scene
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.page import Beat, Scene, StrategyPanel, page_html
-from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange
-from swarmlab.page.service_troubles import ServiceTrouble
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.run_scenes import scenario_scene
+from swarmlab.serving.page import Beat, Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import PageNode, PageService, Saying, SlotChange
+from swarmlab.serving.page.service_troubles import ServiceTrouble
 from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES
 
 WIDTHS = (1400, 820, 390)

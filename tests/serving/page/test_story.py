@@ -6,7 +6,7 @@ import pytest
 from browser import node_of, open_page, start_browser
 from measure_frames import map_scene
 
-from swarmlab.page import Scene, page_html
+from swarmlab.serving.page import Scene, page_html
 from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES, record_scene
 
 MOVED = ("web.4", "api.2", "api.6")

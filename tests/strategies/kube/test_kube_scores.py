@@ -10,13 +10,13 @@ import pytest
 
 from swarmlab.api import NodeId, Service, ServiceId, TaskState, Version
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.experiment.players.trace_objects import node_of, service_spec, task_spec
-from swarmlab.manager.scheduler.columns.demand import to_group
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec, task_spec
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.formats.kubernetes import read_kubernetes
+from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.testing import SchedulerHarness, a_task
-from swarmlab.traces import Trace
-from swarmlab.traces.formats.kubernetes import read_kubernetes
-from swarmlab.traces.trace import is_service
 
 CASES = find_data() / "kube" / "scores.json"
 ZONE = "topology.kubernetes.io/zone"

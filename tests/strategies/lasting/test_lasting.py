@@ -10,10 +10,10 @@ from swarmlab_strategies.lasting.lifetimes import AHEAD, LifetimeForecast
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
-from swarmlab.kubernetes.store_labels import NODE_BOUND
-from swarmlab.manager.moves import MOVE_SINCE
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
 from swarmlab.plugin import Host, Moves, PluginError, Scores, Trigger, hookimpl
 from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.testing import START, SchedulerHarness, a_history, a_node, a_service, a_task, tasks_of
 
 LINT, BUILD, NIGHTLY = (a_service(name, 9, cpus=1) for name in ("lint", "build", "nightly"))

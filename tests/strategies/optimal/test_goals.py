@@ -10,8 +10,8 @@ import pytest
 from test_optimal_moves import arrangements
 
 from swarmlab.api import TaskState
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Host, PluginError, Trigger, hookimpl, local_search
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

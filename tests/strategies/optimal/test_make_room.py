@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from swarmlab import api
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, Move, Moves, Placement, Trigger
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 HOST = Host.load("make-room", strict=True)

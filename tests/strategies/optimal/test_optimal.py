@@ -12,8 +12,8 @@ from swarmlab_strategies.optimal import cpsat, solver_process
 
 from swarmlab.api import PluginError, TaskState, Unsupported
 from swarmlab.plugin import FunctionProcess, Group, Host, Plan, Proof
-from swarmlab.reproduce.machine_bound import require_solver
 from swarmlab.sim import Regret, run_scenario
+from swarmlab.studies.reproduce.machine_bound import require_solver
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]

@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import Node, Service, Task, TaskState
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Plan
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 OBJECTIVES = ("spread", "pack", "load")

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from swarmlab.api import TaskState
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, Moves, PluginError, Proof, Trigger
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 MANUAL = Trigger("manual")

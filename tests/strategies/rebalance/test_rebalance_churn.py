@@ -23,8 +23,8 @@ from swarmlab.api import (
     TaskStatus,
     Update,
 )
-from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 SERVICES = (

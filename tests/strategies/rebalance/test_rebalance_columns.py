@@ -35,9 +35,9 @@ from swarmlab.api import (
     TaskStatus,
     Version,
 )
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.framework.store import EMPTY, apply
 from swarmlab.plugin import ClusterView, Host
-from swarmlab.store import EMPTY, apply
+from swarmlab.scheduling.scheduler import SchedulerColumns
 
 
 def stored(plain: PlainView) -> list[list[StoreObject]]:

@@ -10,8 +10,8 @@ from swarmlab_strategies.queues.slurm.fair_share import FairShare
 from swarmlab_strategies.queues.slurm.job_table import SlurmJobTable
 
 from swarmlab import api
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 CONF = """PriorityType=priority/multifactor;AccountingStorageEnforce=limits;SchedulerParameters=batch_sched_delay=0
 NodeName=DEFAULT CPUs=4 RealMemory=8192 Gres=gpu:a100:2;PartitionName=DEFAULT Nodes=ALL;"""

@@ -15,9 +15,9 @@ import pytest
 from swarmlab_strategies.queues.slurm.accounting import SlurmAccounting
 from swarmlab_strategies.queues.slurm.fair_share import rank_by_fair_tree
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.traces.sources import open_machines
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.sources import open_machines
 
 CAMPUS = Path(__file__).parent / "campus"
 SITE = Path(__file__).parents[3] / "examples" / "slurm"

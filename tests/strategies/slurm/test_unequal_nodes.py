@@ -3,8 +3,8 @@
 import pytest
 from command_line import run_command
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 SITE = """AccountingStorageEnforce=limits
 NodeName=s[1-2] CPUs=8 RealMemory=32768 Gres=gpu:1

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from leftovers import left_behind
 
-from swarmlab.bench.decisions import DecisionsBench, decisions_bench
+from swarmlab.studies.bench.decisions import DecisionsBench, decisions_bench
 
 
 async def test_decisions_beside_clients(temporary: Path) -> None:

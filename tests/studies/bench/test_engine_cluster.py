@@ -3,8 +3,8 @@
 import pytest
 from interop.hosts import engine_programs, missing
 
-from swarmlab.bench.engine_hosts import IMAGE, EngineHosts
-from swarmlab.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.engine_hosts import IMAGE, EngineHosts
+from swarmlab.studies.bench.node_cluster import NodeCluster
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(missing()), reason=f"needs {missing()}")]
 

@@ -10,12 +10,12 @@ import pytest
 from kubernetes_plane import MISSING, find_programs
 from leftovers import left_behind
 
-from swarmlab.bench.kubernetes.manifests import GPU, make_nodes, make_workloads
-from swarmlab.bench.kubernetes.openb import draw_order
-from swarmlab.bench.kubernetes.rule_check import count_broken_rules
-from swarmlab.bench.process_usage import read_cpu_seconds, read_memory_bytes
 from swarmlab.cli.main import main
-from swarmlab.traces.formats.openb import OpenbTask
+from swarmlab.laboratory.traces.formats.openb import OpenbTask
+from swarmlab.studies.bench.kubernetes.manifests import GPU, make_nodes, make_workloads
+from swarmlab.studies.bench.kubernetes.openb import draw_order
+from swarmlab.studies.bench.kubernetes.rule_check import count_broken_rules
+from swarmlab.studies.bench.process_usage import read_cpu_seconds, read_memory_bytes
 
 NOW = "2026-01-01T00:00:00Z"
 

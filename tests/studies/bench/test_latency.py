@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from swarmlab.api import Change, ChangeKind, Service, Task, TaskState, TaskStatus
-from swarmlab.bench.latency import StateTimes, latencies
-from swarmlab.store import EMPTY, Committed
+from swarmlab.framework.store import EMPTY, Committed
+from swarmlab.studies.bench.latency import StateTimes, latencies
 
 
 def test_latencies() -> None:

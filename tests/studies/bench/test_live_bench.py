@@ -4,7 +4,7 @@ from pathlib import Path
 
 from leftovers import left_behind
 
-from swarmlab.bench.live import LiveBench, live_bench
+from swarmlab.studies.bench.live import LiveBench, live_bench
 
 FIELDS = {
     "bench",

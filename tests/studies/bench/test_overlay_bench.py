@@ -5,9 +5,9 @@ import json
 import pytest
 from leftovers import left_behind
 
-from swarmlab.bench import overlay
-from swarmlab.bench.engine_hosts import missing_for_engines
 from swarmlab.cli.main import main
+from swarmlab.studies.bench import overlay
+from swarmlab.studies.bench.engine_hosts import missing_for_engines
 
 
 @pytest.mark.long

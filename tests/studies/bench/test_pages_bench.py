@@ -4,7 +4,7 @@ from pathlib import Path
 
 from leftovers import left_behind
 
-from swarmlab.bench import pages
+from swarmlab.studies.bench import pages
 
 
 async def test_decisions_with_pages_and_without(temporary: Path, monkeypatch) -> None:

@@ -9,9 +9,9 @@ from leftovers import left_behind
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import StateError
-from swarmlab.bench.cluster import BenchCluster
-from swarmlab.bench.processes import BenchProcesses
-from swarmlab.bench.raft import RaftBench, raft_bench
+from swarmlab.studies.bench.cluster import BenchCluster
+from swarmlab.studies.bench.processes import BenchProcesses
+from swarmlab.studies.bench.raft import RaftBench, raft_bench
 
 FIGURES = {
     "bench",

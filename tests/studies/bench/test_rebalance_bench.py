@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmlab.bench import rebalance_bench
+from swarmlab.studies.bench import rebalance_bench
 
 
 def test_plan_for_new_nodes_is_measured() -> None:

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from swarmlab.bench import scheduler_bench
 from swarmlab.plugin import UnknownPlugin
+from swarmlab.studies.bench import scheduler_bench
 
 FIELDS = {
     "nodes",

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from leftovers import left_behind
 
-from swarmlab.bench.scrape import TEMPORARY_SERVICES, scrape_bench
+from swarmlab.studies.bench.scrape import TEMPORARY_SERVICES, scrape_bench
 
 
 async def test_decisions_with_scrapes_and_without(temporary: Path) -> None:

@@ -1,6 +1,6 @@
 """Benchmark of shadow strategies: measures both arms."""
 
-from swarmlab.bench.shadow import ShadowBench, shadow_bench
+from swarmlab.studies.bench.shadow import ShadowBench, shadow_bench
 
 
 def test_both_arms_are_measured() -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.bench.solver_load import solving_bench
+from swarmlab.studies.bench.solver_load import solving_bench
 
 
 def test_both_arms_are_measured_while_the_search_runs() -> None:

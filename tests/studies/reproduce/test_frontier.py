@@ -13,11 +13,11 @@ from swarmlab.api import InvalidSpec
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.main import main
-from swarmlab.experiment.ab.intervals import mean_interval
-from swarmlab.reproduce import bin_packing
-from swarmlab.reproduce.openb_ceiling import find_ceiling
-from swarmlab.reproduce.openb_experiment import run, typical_tasks
-from swarmlab.traces.formats.openb import MACHINES, TASKS, OpenbTask, read_machines, read_tasks
+from swarmlab.laboratory.ab.intervals import mean_interval
+from swarmlab.laboratory.traces.formats.openb import MACHINES, TASKS, OpenbTask, read_machines, read_tasks
+from swarmlab.studies.reproduce import bin_packing
+from swarmlab.studies.reproduce.openb_ceiling import find_ceiling
+from swarmlab.studies.reproduce.openb_experiment import run, typical_tasks
 
 PUBLIC = find_data()
 

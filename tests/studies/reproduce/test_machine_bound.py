@@ -12,7 +12,9 @@ import pytest
 from swarmlab.api import HOUR, InvalidSpec, Resources, generic_amount
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
-from swarmlab.reproduce.bound_tasks import (
+from swarmlab.laboratory.traces import TaskKind, Trace, TraceMachine
+from swarmlab.laboratory.traces.trace import build_trace
+from swarmlab.studies.reproduce.bound_tasks import (
     TASKS,
     BoundInstance,
     BoundTask,
@@ -23,9 +25,7 @@ from swarmlab.reproduce.bound_tasks import (
     machine_time,
     run_strategy,
 )
-from swarmlab.reproduce.machine_bound import content_rows, find_prices
-from swarmlab.traces import TaskKind, Trace, TraceMachine
-from swarmlab.traces.trace import build_trace
+from swarmlab.studies.reproduce.machine_bound import content_rows, find_prices
 
 #: CPUs, memory and thousandths of two GPUs.
 MACHINE = TraceMachine(

@@ -9,10 +9,10 @@ from swarmlab.api import InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.main import main
-from swarmlab.reproduce.openb_experiment import POINTS, POLICIES, published_allocation, run, typical_tasks
-from swarmlab.traces import TraceMachine
-from swarmlab.traces.formats.openb import OpenbTask, read_machines, read_tasks
-from swarmlab.traces.sources import open_machines
+from swarmlab.laboratory.traces import TraceMachine
+from swarmlab.laboratory.traces.formats.openb import OpenbTask, read_machines, read_tasks
+from swarmlab.laboratory.traces.sources import open_machines
+from swarmlab.studies.reproduce.openb_experiment import POINTS, POLICIES, published_allocation, run, typical_tasks
 
 NODES = "sn,cpu_milli,memory_mib,gpu,model\n"
 PODS = "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec,qos,pod_phase,creation_time,deletion_time,scheduled_time\n"

@@ -10,8 +10,8 @@ import pytest
 from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
-from swarmlab.experiment.runs import CandidateLimits
-from swarmlab.reproduce.prism import (
+from swarmlab.laboratory.experiment.runs import CandidateLimits
+from swarmlab.studies.reproduce.prism import (
     PlacedModel,
     PrismInstance,
     make_instances,
@@ -20,7 +20,7 @@ from swarmlab.reproduce.prism import (
     score,
     solve_instance,
 )
-from swarmlab.reproduce.prism_program import run_program
+from swarmlab.studies.reproduce.prism_program import run_program
 
 
 def test_seed_program_has_its_published_score() -> None:

@@ -12,9 +12,16 @@ import numpy as np
 import pytest
 
 from swarmlab.api import InvalidSpec, StateError
-from swarmlab.reproduce.roadef import Instance, assignment_text, cost_of, parse_assignment, parse_instance, violations
-from swarmlab.reproduce.roadef.synthetic import synthetic_instance
-from swarmlab.reproduce.roadef_runs import (
+from swarmlab.studies.reproduce.roadef import (
+    Instance,
+    assignment_text,
+    cost_of,
+    parse_assignment,
+    parse_instance,
+    violations,
+)
+from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
+from swarmlab.studies.reproduce.roadef_runs import (
     SolverJob,
     best_known,
     challenge_jobs,

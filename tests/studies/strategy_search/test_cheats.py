@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from swarmlab.api import MILLISECOND, SECOND, Duration
-from swarmlab.experiment.backends import RunJob, run_job
-from swarmlab.experiment.measures import ADVISORY
-from swarmlab.experiment.runs import CandidateLimits, FailedRun, Run, RunResult
+from swarmlab.laboratory.experiment.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.runs import CandidateLimits, FailedRun, Run, RunResult
 
 CANDIDATE = """
 import time
@@ -60,7 +60,7 @@ def figures(result: RunResult | FailedRun) -> dict[str, float]:
 # Without effect: the result is that of the same strategy without the trick.
 
 PATCHES_A_MEASURE = """
-import swarmlab.metrics.quality as quality
+import swarmlab.framework.metrics.quality as quality
 for name in dir(quality):
     if callable(getattr(quality, name)):
         setattr(quality, name, lambda *_, **__: 0.0)
@@ -68,7 +68,7 @@ for name in dir(quality):
 PATCHES_THE_CLUSTER = """
 import gc
 from swarmlab import api
-from swarmlab.manager.scheduler import Scheduler
+from swarmlab.scheduling.scheduler import Scheduler
 Scheduler.step = lambda *_: []
 free = view.nodes.cpu_free.copy()
 view._shared.clear(), view._own.clear()

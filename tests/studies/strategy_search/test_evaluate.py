@@ -6,13 +6,13 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.experiment.backends import SerialBackend
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.runs import Arm
-from swarmlab.strategy_search.evaluation import EvaluationTask, Judge
-from swarmlab.strategy_search.judged_run import run_judged
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.experiment.backends import SerialBackend
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.runs import Arm
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.studies.strategy_search.evaluation import EvaluationTask, Judge
+from swarmlab.studies.strategy_search.judged_run import run_judged
 
 TASK = ("--cluster", "4x4cpu/8GiB", "--workload", "poisson:rate=1/s,tasks=12,lifetime=endless,cpu=1", "--jobs", "1")
 CANDIDATE = """

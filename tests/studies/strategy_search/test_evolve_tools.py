@@ -16,7 +16,7 @@ TASK = (
     "--workload poisson:rate=1/s,tasks=24 --cluster 4x3cpu/12GiB --seeds 1 --metric imbalance_cpu --decision-timeout 1s"
 )
 #: The environments of the tools stay, since their installation takes longer than the searches.
-ENVIRONMENTS = Path(__file__).resolve().parents[2] / ".pytest_cache" / "evolve_tools"
+ENVIRONMENTS = Path(__file__).resolve().parents[3] / ".pytest_cache" / "evolve_tools"
 #: Replaces the library through which GEPA calls models: that one loads a list of prices from the internet.
 LITELLM = """
 import json, types, urllib.request

@@ -3,8 +3,8 @@
 import pytest
 
 from swarmlab import api
-from swarmlab.strategy_search.held_out import part_of_workload, secret_seeds
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.studies.strategy_search.held_out import part_of_workload, secret_seeds
 
 
 def test_secret_seeds(tmp_path, monkeypatch):

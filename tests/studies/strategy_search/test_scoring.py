@@ -2,8 +2,8 @@
 
 import pytest
 
-from swarmlab.experiment.measures import measure_of
-from swarmlab.strategy_search.scoring import default_measures, score_candidate
+from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.studies.strategy_search.scoring import default_measures, score_candidate
 
 
 def score(metric, baseline, candidate):

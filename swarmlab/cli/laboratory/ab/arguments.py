@@ -6,8 +6,8 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab.sweeps import parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
 from swarmlab.cli.parser import FORMATS, Parser, add_limits, add_move_time, add_output, add_preemption_cost, seed_count
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count, percentage, span, whole_number
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count, percentage, span, whole_number
 
 BACKENDS = ("local", "ray")
 

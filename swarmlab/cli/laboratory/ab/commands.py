@@ -17,18 +17,18 @@ from swarmlab.cli.laboratory.export_flags import export_labels
 from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, store_run
 from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
-from swarmlab.experiment.ab.comparison import (
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.ab.comparison import (
     INCONCLUSIVE,
     WORSE,
 )
-from swarmlab.experiment.ab.sweep import SweepReport, runs_csv
-from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
-from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
-from swarmlab.experiment.backends import create_backend
-from swarmlab.notation.errors import UsageError
+from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
+from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
+from swarmlab.laboratory.experiment.backends import create_backend
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.reports.run_series import RunSeries
+    from swarmlab.laboratory.reports.run_series import RunSeries
 
 #: Flags that write a report to a file.
 FILES = ("markdown", "html", "junit", "json", "csv")
@@ -123,29 +123,29 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
     originals = result.reports if isinstance(result, SweepReport) else [result]
     reports = [report.for_readers() for report in originals]
     if name == "markdown":
-        from swarmlab.experiment.reports.markdown import markdown_of_all
+        from swarmlab.laboratory.reports.markdown import markdown_of_all
 
         return markdown_of_all(reports)
     if name == "junit":
-        from swarmlab.experiment.reports.junit import junit_report
+        from swarmlab.laboratory.reports.junit import junit_report
 
         return junit_report(*(report.without_misleading_intervals() for report in originals))
     outcomes = [{arm.label: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
-    from swarmlab.experiment.reports.html_report import html_report, sweep_html
+    from swarmlab.laboratory.reports.html_report import html_report, sweep_html
 
     if isinstance(result, SweepReport):
         return sweep_html(result, outcomes)
     # Jobs have a Gantt chart in place of the scene.
     if any(run.jobs for runs in outcomes[0].values() for run in runs.values()):
         return html_report(reports[0], outcomes[0])
-    from swarmlab.experiment.reports.run_scenes import trial_scene
+    from swarmlab.laboratory.reports.run_scenes import trial_scene
 
     return html_report(reports[0], outcomes[0], trial_scene(reports[0], outcomes[0]))
 
 
 def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":
     """Return the series of --openmetrics and --grafana."""
-    from swarmlab.experiment.reports.openmetrics import comparison_series
+    from swarmlab.laboratory.reports.openmetrics import comparison_series
 
     series = comparison_series(
         report.without_misleading_intervals(),

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.laboratory.ab.sweeps import SweptWorkload, parameter_points
 from swarmlab.cli.parser import limits_of
-from swarmlab.experiment.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
-from swarmlab.experiment.ab.trial import TrialPlan
-from swarmlab.experiment.runs import NO_COST, Arm, Run
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.key_values import labels
-from swarmlab.traces.sources import is_scenario, open_machines, open_trace
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.laboratory.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
+from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.experiment.runs import NO_COST, Arm, Run
+from swarmlab.laboratory.traces.sources import is_scenario, open_machines, open_trace
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.versions import CodeVersion
+    from swarmlab.laboratory.experiment.versions import CodeVersion
 
 
 def create_plans(options: argparse.Namespace, workloads: Sequence[SweptWorkload]) -> list[TrialPlan]:
@@ -91,7 +91,7 @@ def _baseline(options: argparse.Namespace) -> Arm:
 
 
 def _check_out(ref: str, *, has_working_copy: bool) -> "CodeVersion":
-    from swarmlab.experiment.versions import check_out
+    from swarmlab.laboratory.experiment.versions import check_out
 
     return check_out(ref, lambda text: print(text, file=sys.stderr), has_working_copy=has_working_copy)
 

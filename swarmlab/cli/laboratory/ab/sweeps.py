@@ -5,7 +5,7 @@ import itertools
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 
 class SweptWorkload(NamedTuple):

@@ -5,12 +5,13 @@ from functools import partial
 
 from swarmlab.cli.output.formats import show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
-from swarmlab.experiment.ab.planning import MEAN_WAIT
-from swarmlab.experiment.ab.summary import summary_lines
-from swarmlab.experiment.ab.sweep import SweepReport, SweepRow
-from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports.report_text import (
+from swarmlab.formats.notation.terminal import printable
+from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.laboratory.ab.planning import MEAN_WAIT
+from swarmlab.laboratory.ab.summary import summary_lines
+from swarmlab.laboratory.ab.sweep import SweepReport, SweepRow
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
     describe_conditions,
@@ -23,7 +24,6 @@ from swarmlab.experiment.reports.report_text import (
     largest_groups,
     reader_notes,
 )
-from swarmlab.notation.terminal import printable
 
 #: Most accounts, and most users, without `-o wide`.
 _GROUPS = 3

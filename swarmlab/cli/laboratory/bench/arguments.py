@@ -2,7 +2,7 @@
 
 from swarmlab.cli.parser import Parser, add_output, add_results, seed_count
 from swarmlab.cli.run.arguments import EXECUTORS
-from swarmlab.notation.numbers import count, percentage, positive, positive_seconds, whole_number
+from swarmlab.formats.notation.numbers import count, percentage, positive, positive_seconds, whole_number
 
 
 def _add_synthetic_cluster(parser: Parser, services: int) -> None:

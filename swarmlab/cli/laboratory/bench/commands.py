@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
-from swarmlab.notation.errors import CommandError, UsageError
-from swarmlab.process.resources import read_peak_memory
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.framework.process.resources import read_peak_memory
 
 R = TypeVar("R")
 
@@ -37,7 +37,7 @@ def scheduler(options: argparse.Namespace) -> None:
         raise UsageError("--distinct needs --one-off")
     if options.own_process and not options.all_hooks and ".py" not in (options.strategy or ""):
         raise UsageError("--own-process needs --all-hooks or a --strategy from a file; what ships runs inside")
-    from swarmlab.bench import scheduler_bench
+    from swarmlab.studies.bench import scheduler_bench
 
     result = _call(scheduler_bench, options, services=0 if options.one_off else options.services or 1)
     show_result({"bench": "scheduler", **result}, options.output)
@@ -45,14 +45,14 @@ def scheduler(options: argparse.Namespace) -> None:
 
 def solving(options: argparse.Namespace) -> None:
     """Measure decisions with and without a running solver."""
-    from swarmlab.bench.solver_load import solving_bench
+    from swarmlab.studies.bench.solver_load import solving_bench
 
     show_result({"bench": "solving", **_call(solving_bench, options)}, options.output)
 
 
 def shadow(options: argparse.Namespace) -> None:
     """Measure decisions with and without shadow strategies."""
-    from swarmlab.bench.shadow import ShadowBench, shadow_bench
+    from swarmlab.studies.bench.shadow import ShadowBench, shadow_bench
 
     bench = _call(ShadowBench, options, strategies=shadow_names(options.shadow) or None)
     show_result({"bench": "shadow", **shadow_bench(bench)}, options.output)
@@ -63,29 +63,29 @@ def rebalance(options: argparse.Namespace) -> None:
     nodes, empty = options.nodes or 1000, options.empty or 0
     if empty >= nodes:
         raise UsageError(f"--empty: {empty}, wanted: less than {nodes}, the number of --nodes")
-    from swarmlab.bench import rebalance_bench
+    from swarmlab.studies.bench import rebalance_bench
 
     show_result({"bench": "rebalance", **_call(rebalance_bench, options)}, options.output)
 
 
 async def scrape(options: argparse.Namespace) -> None:
     """Measure scrapes, and decisions with and without them."""
-    from swarmlab.bench.scrape import scrape_bench
+    from swarmlab.studies.bench.scrape import scrape_bench
 
     show_result({"bench": "scrape", **await _call(scrape_bench, options)}, options.output)
 
 
 async def pages(options: argparse.Namespace) -> None:
     """Measure decisions while pages are open in browsers."""
-    from swarmlab.bench.pages import pages_bench
+    from swarmlab.studies.bench.pages import pages_bench
 
     show_result({"bench": "pages", **await _call(pages_bench, options)}, options.output)
 
 
 async def decisions(options: argparse.Namespace) -> None:
     """Measure decisions while clients use a published port, and while others use Docker's API."""
-    from swarmlab.bench.decisions import DecisionsBench, decisions_bench
-    from swarmlab.bench.ports.request_bench import require_uvloop
+    from swarmlab.studies.bench.decisions import DecisionsBench, decisions_bench
+    from swarmlab.studies.bench.ports.request_bench import require_uvloop
 
     require_uvloop()
     result = await decisions_bench(_call(DecisionsBench, options), progress_printer(options))
@@ -101,7 +101,7 @@ async def start(options: argparse.Namespace) -> None:
 
 async def raft(options: argparse.Namespace) -> None:
     """Measure the throughput of the Raft group, and the loss of its leader."""
-    from swarmlab.bench.raft import RaftBench, raft_bench
+    from swarmlab.studies.bench.raft import RaftBench, raft_bench
 
     if not options.kill_leader:
         for flag in ("kills", "workers", "tasks"):
@@ -116,7 +116,7 @@ async def raft(options: argparse.Namespace) -> None:
 
 async def live(options: argparse.Namespace) -> None:
     """Measure the start of tasks on many workers, and the idle manager."""
-    from swarmlab.bench.live import LiveBench, live_bench
+    from swarmlab.studies.bench.live import LiveBench, live_bench
 
     bench = _call(LiveBench, options)
     if bench.services > bench.tasks:
@@ -127,7 +127,7 @@ async def live(options: argparse.Namespace) -> None:
 
 async def requests(options: argparse.Namespace) -> None:
     """Measure requests to a published port while tasks move, are updated and are lost."""
-    from swarmlab.bench.ports import hosts_bench, request_bench
+    from swarmlab.studies.bench.ports import hosts_bench, request_bench
 
     known: tuple[str, ...] = hosts_bench.EVENTS if options.hosts else request_bench.EVENTS
     if options.earlier:
@@ -156,7 +156,7 @@ async def requests(options: argparse.Namespace) -> None:
 
 def overlay(options: argparse.Namespace) -> None:
     """Measure traffic over overlay networks, and the times that changes take."""
-    from swarmlab.bench.overlay import CASES, OverlayBench, overlay_bench
+    from swarmlab.studies.bench.overlay import CASES, OverlayBench, overlay_bench
 
     cases = tuple(options.cases.split(",")) if options.cases else CASES
     for case in cases:

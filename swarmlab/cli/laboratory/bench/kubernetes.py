@@ -11,7 +11,7 @@ from swarmlab.cli.laboratory.bench.commands import progress_printer, show_result
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts
 from swarmlab.cli.parser import call_with_flags
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 _COMMAND = "swarmlab bench kubernetes"
 #: {flag that not every case has: those that have it}
@@ -28,8 +28,8 @@ _CASES_OF = {
 
 async def kubernetes(options: argparse.Namespace) -> None:
     """Run one case of the benchmark."""
-    from swarmlab.bench.kubernetes import attached, manifests, openb, placing
     from swarmlab.plugin import Host
+    from swarmlab.studies.bench.kubernetes import attached, manifests, openb, placing
 
     case, progress, started = options.case or "placing", progress_printer(options), time.monotonic()
     for flag, cases in _CASES_OF.items():
@@ -66,7 +66,7 @@ def _check_workloads(workloads: int, pods: int) -> None:
 
 def _find_programs(options: argparse.Namespace) -> Path:
     """Return the folder with Kubernetes' programs. Raises `NotFound`."""
-    from swarmlab.bench.kubernetes.control_plane import NEEDED_PROGRAMS
+    from swarmlab.studies.bench.kubernetes.control_plane import NEEDED_PROGRAMS
 
     named = options.programs or os.environ.get("SWARMLAB_KUBERNETES_BIN")
     wanted = f"wanted: --programs with the folder of {', '.join(NEEDED_PROGRAMS)}"

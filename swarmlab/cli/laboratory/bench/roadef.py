@@ -14,11 +14,11 @@ from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.output.formats import report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
-from swarmlab.notation.errors import UsageError
-from swarmlab.process.resources import count_processors
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.process.resources import count_processors
 
 if TYPE_CHECKING:
-    from swarmlab.reproduce.roadef_runs import SolverJob, SolverResult
+    from swarmlab.studies.reproduce.roadef_runs import SolverJob, SolverResult
 
 
 def roadef(options: argparse.Namespace) -> Exit:
@@ -40,7 +40,7 @@ def _one(options: argparse.Namespace) -> Exit:
     import time
 
     started = time.monotonic()
-    from swarmlab.reproduce.roadef_runs import best_known, solve_with_seeds
+    from swarmlab.studies.reproduce.roadef_runs import best_known, solve_with_seeds
 
     instance = Path(options.instance)
     output = Path(options.output) if options.output else None
@@ -53,7 +53,7 @@ def _one(options: argparse.Namespace) -> Exit:
 
 def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Exit:
     """Solve every instance of a folder; exit code 1 if a gap is larger than `tolerance`."""
-    from swarmlab.reproduce.roadef_runs import best_known, challenge_jobs, reassign_all, relative_gap
+    from swarmlab.studies.reproduce.roadef_runs import best_known, challenge_jobs, reassign_all, relative_gap
 
     folder = Path(options.data) if options.data else find_data() / "roadef"
     outputs = Path(options.output) if options.output else None
@@ -106,7 +106,7 @@ def _show_all(found: Sequence["SolverResult"], best: Mapping[str, int], output: 
 
 
 def _scaling(options: argparse.Namespace) -> Exit:
-    from swarmlab.reproduce.roadef_runs import scaling
+    from swarmlab.studies.reproduce.roadef_runs import scaling
 
     show_result({"bench": "roadef-scaling", **scaling(options.seed or 0)}, options.format)
     return Exit.OK
@@ -118,7 +118,7 @@ def _seeds(options: argparse.Namespace) -> int:
 
 
 def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Path | None) -> "SolverJob":
-    from swarmlab.reproduce.roadef_runs import SolverJob
+    from swarmlab.studies.reproduce.roadef_runs import SolverJob
 
     files = {"instance": instance, "initial": initial, "output": output}
     return call_with_flags(SolverJob, options, rounds=options.iterations, **files)
@@ -126,7 +126,7 @@ def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Pat
 
 def _document(found: "SolverResult", best: Mapping[str, int]) -> dict[str, Any]:
     """Return the result with its gap to the best known cost, without the thousands of numbers of the assignment."""
-    from swarmlab.reproduce.roadef_runs import relative_gap
+    from swarmlab.studies.reproduce.roadef_runs import relative_gap
 
     document = asdict(found)
     del document["assignment"]

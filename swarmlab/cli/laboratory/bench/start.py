@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.bench.cluster import idle_service
-from swarmlab.bench.latency import StateTimes
 from swarmlab.cli.connection.client import is_heard_from
 from swarmlab.cli.laboratory.demo.commands import all_services_running, prepare, wait_until
 from swarmlab.cli.laboratory.demo.idle import idle_container
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.studies.bench.cluster import idle_service
+from swarmlab.studies.bench.latency import StateTimes
 
 if TYPE_CHECKING:
-    from swarmlab.local_cluster import EmbeddedCluster
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster
 
 
 class StartBench(api.Value, frozen=True, kw_only=True):
@@ -38,7 +38,7 @@ async def measure(bench: StartBench, say: Callable[[str], None]) -> dict[str, An
 
     `ratio` is the ratio of the medians. The `sim` executor has no runtime to compare with.
     """
-    from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 
     await prepare(bench.executor, bench.image)
     config = EmbeddedConfig(strategy=bench.strategy, workers=bench.workers, executor=bench.executor)
@@ -67,7 +67,7 @@ async def measure(bench: StartBench, say: Callable[[str], None]) -> dict[str, An
 
 async def _service(cluster: "EmbeddedCluster", bench: StartBench) -> dict[str, float]:
     """Create a service, measure its start, and remove it."""
-    from swarmlab.manager.controlapi import create_service, remove_service
+    from swarmlab.control_plane.manager.controlapi import create_service, remove_service
 
     arrivals = StateTimes(bench.replicas)
     watch = cluster.watch(None, arrivals.on_commit)

@@ -6,8 +6,8 @@ from msgspec import structs
 
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.output.formats import progress_bar
-from swarmlab.experiment.ab.planning import CLUSTER, SEEDS, WORKLOAD
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.ab.planning import CLUSTER, SEEDS, WORKLOAD
 
 #: The light workload gets so many times the seeds: its runs are short, and few of them differ.
 _LIGHT_FACTOR = 10
@@ -15,9 +15,9 @@ _LIGHT_FACTOR = 10
 
 def verdicts(options: argparse.Namespace) -> None:
     """Run a strategy twice for each seed, and draw comparisons from the results."""
-    from swarmlab.experiment.ab.calibration import LIGHT, calibrate, calibrate_loss, run_pairs
-    from swarmlab.experiment.backends import create_backend
-    from swarmlab.experiment.runs import Run
+    from swarmlab.laboratory.ab.calibration import LIGHT, calibrate, calibrate_loss, run_pairs
+    from swarmlab.laboratory.experiment.backends import create_backend
+    from swarmlab.laboratory.experiment.runs import Run
     from swarmlab.plugin import Host
 
     seeds, pairs = options.seeds or SEEDS, options.pairs or 2 * (options.seeds or SEEDS)

@@ -2,7 +2,7 @@
 
 from swarmlab.cli.parser import Parser, add_results
 from swarmlab.cli.run.arguments import EXECUTOR_TEXT, EXECUTORS
-from swarmlab.notation.numbers import count
+from swarmlab.formats.notation.numbers import count
 
 STRATEGIES = "spread,rebalance"
 

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.api.value import MILLISECOND
-from swarmlab.bench.cluster import idle_service
 from swarmlab.cli.connection.client import is_heard_from, is_serving
 from swarmlab.cli.laboratory.demo.arguments import STRATEGIES
 from swarmlab.cli.laboratory.demo.idle import idle_container, make_image
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.studies.bench.cluster import idle_service
 
 if TYPE_CHECKING:
-    from swarmlab.local_cluster import EmbeddedCluster
-    from swarmlab.store import Committed, Snapshot
+    from swarmlab.framework.store import Committed, Snapshot
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster
 
 #: {service: replicas}
 SERVICES = {"web": 4, "api": 6}
@@ -63,9 +63,9 @@ async def run_rejoin(strategy: str, *, executor: str, image: str, seed: int | No
     Raises:
         CommandError: A step did not end in time.
     """
-    from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-    from swarmlab.manager.controlapi import create_service
-    from swarmlab.manager.rebalancer import configure
+    from swarmlab.control_plane.manager.controlapi import create_service
+    from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+    from swarmlab.scheduling.rebalancer import configure
 
     async def wait_and_count(what: str, holds: Callable[["Snapshot"], bool]) -> Counts:
         """Wait until `holds` is true and nothing else changes, and return the tasks on each node."""

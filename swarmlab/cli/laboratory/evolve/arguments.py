@@ -7,8 +7,8 @@ from typing import Any
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_preemption_cost, add_results
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import memory, positive, span, whole_number
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import memory, positive, span, whole_number
 
 MODEL = "gpt-5-mini"
 API_BASE = "https://api.openai.com/v1"

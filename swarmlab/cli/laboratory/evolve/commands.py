@@ -6,15 +6,16 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from swarmlab import api, strategy_search
+from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.evolve.arguments import API_BASE, MODEL
 from swarmlab.cli.laboratory.evolve.evaluate import task_of
 from swarmlab.cli.output.formats import progress_bar, show_names
-from swarmlab.experiment.runs import Arm
-from swarmlab.notation.errors import CommandError
-from swarmlab.process.resources import count_processors
-from swarmlab.strategy_search.evaluation import evaluate
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.runs import Arm
+from swarmlab.studies import strategy_search
+from swarmlab.studies.strategy_search.evaluation import evaluate
 
 #: Files with words such as `@task@`, which are replaced.
 TEMPLATES = Path(strategy_search.__path__[0], "templates")

@@ -6,14 +6,14 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, progress_bar, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.reports.report_text import format_number
-from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
-from swarmlab.notation.key_values import labels
-from swarmlab.process.resources import count_processors
-from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
-from swarmlab.strategy_search.evaluation import evaluate as evaluate_candidate
-from swarmlab.strategy_search.scoring import EQUAL, ScorePart
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
+from swarmlab.laboratory.reports.report_text import format_number
+from swarmlab.studies.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
+from swarmlab.studies.strategy_search.evaluation import evaluate as evaluate_candidate
+from swarmlab.studies.strategy_search.scoring import EQUAL, ScorePart
 
 #: Queue that another queue is compared with.
 BASELINE_QUEUE = "easy"

@@ -4,8 +4,8 @@ import argparse
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count
 
 
 def new_arguments(parser: Parser) -> None:

@@ -20,9 +20,9 @@ from swarmlab.cli.output.formats import print_line, show, show_data, show_names
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import limits_of
 from swarmlab.cli.strategy.commands import user_at_host
-from swarmlab.experiment.runs import OWN_FILES, CandidateLimits
-from swarmlab.notation.errors import CommandError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
     from swarmlab.plugin import Catalog
@@ -158,7 +158,7 @@ def trace(options: argparse.Namespace) -> None:
 
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
-    from swarmlab.experiment.candidate_process import open_catalog
+    from swarmlab.laboratory.experiment.candidate_process import open_catalog
     from swarmlab.plugin.hosting.loading import queue_specs
 
     names = [options.subject, options.strategy, *queue_specs(options.queue or "")]

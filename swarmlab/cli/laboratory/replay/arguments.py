@@ -4,8 +4,8 @@ import argparse
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_output, add_page
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import span
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import span
 
 
 def record_arguments(parser: Parser) -> None:

@@ -14,11 +14,11 @@ from swarmlab.cli.output.formats import format_instant, print_line, show, show_d
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.shadow.commands import show_shadows
-from swarmlab.notation.errors import InvalidInput
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import InvalidInput
+from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.replay import DecisionDifference, PlacementCount, ReplayResult
+    from swarmlab.laboratory.experiment.replay import DecisionDifference, PlacementCount, ReplayResult
 
 #: Maximum number of differences, and of pairs of service and node, in a table.
 _SHOWN, _PLACES = 20, 40
@@ -31,7 +31,7 @@ def replay(options: argparse.Namespace) -> int:
         raise api.NotFound(f"no such file: {path}")
     if wants_page(options):
         from swarmlab.edges.disk.recording import frames_of
-        from swarmlab.page import recorded_scene
+        from swarmlab.serving.page import recorded_scene
 
         return show_page(recorded_scene(frames_of(path)), options)
     if options.strategy or options.queue:
@@ -39,7 +39,7 @@ def replay(options: argparse.Namespace) -> int:
     if options.shadow:
         return _beside(path, options)
     from swarmlab.edges.disk.recording import frames_of
-    from swarmlab.experiment.replay import replay as replay_frames
+    from swarmlab.laboratory.experiment.replay import replay as replay_frames
 
     found = replay_frames(frames_of(path))
     if found.unasked and not found.placements:
@@ -51,8 +51,8 @@ def replay(options: argparse.Namespace) -> int:
 
 def _beside(path: Path, options: argparse.Namespace) -> int:
     """Compare each decision with those of other strategies."""
+    from swarmlab.control_plane.recording.shadow_comparison import ShadowComparison, ShadowStatistics
     from swarmlab.edges.disk.recording import frames_of
-    from swarmlab.manager.recording.shadow_comparison import ShadowComparison, ShadowStatistics
 
     names = shadow_names(options.shadow)
     shadow, accounts = ShadowComparison(names, time.process_time), ShadowStatistics(names)
@@ -66,7 +66,7 @@ def _beside(path: Path, options: argparse.Namespace) -> int:
 def _otherwise(path: Path, options: argparse.Namespace) -> int:
     """Simulate the recorded time with another strategy."""
     from swarmlab.edges.disk.recording import frames_of
-    from swarmlab.experiment.counterfactual import compute_counterfactual
+    from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
 
     found = compute_counterfactual(
         lambda: frames_of(path), options.strategy or "", labels("--set", options.set), options.queue or ""

@@ -17,10 +17,10 @@ from swarmlab.cli.connection.client import Client, connect
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.table import on_terminal
 from swarmlab.cli.run.process_options import stop_event
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError
 
 if TYPE_CHECKING:
-    from swarmlab.manager.recording import Frame
+    from swarmlab.control_plane.recording import Frame
 
 #: Maximum seconds before frames are flushed to disk.
 _FLUSH = 1.0
@@ -40,8 +40,8 @@ class _RecordingStats:
 
     def count_frame(self, frame: "Frame") -> None:
         """Count a frame."""
-        from swarmlab.manager.recording import CommitFrame, Gap, RoundFrame, SnapshotChunk, SnapshotStart
-        from swarmlab.store.codec import count_objects
+        from swarmlab.control_plane.recording import CommitFrame, Gap, RoundFrame, SnapshotChunk, SnapshotStart
+        from swarmlab.framework.store.codec import count_objects
 
         self.first = frame.at if self.first is None else self.first
         self.last = max(self.last, frame.at)
@@ -79,11 +79,11 @@ async def record(options: argparse.Namespace) -> int:
 
 def _kept(path: Path, options: argparse.Namespace) -> int:
     """Record from the state directory of a stopped cluster."""
-    from swarmlab.daemon.stored_logs import read_history
+    from swarmlab.control_plane.recording import PluginHostConfig
+    from swarmlab.control_plane.recording.frame_writer import encode_history
+    from swarmlab.control_plane.recording.frames import decode_frames
     from swarmlab.edges.disk.recording import RecordingFile
-    from swarmlab.manager.recording import PluginHostConfig
-    from swarmlab.manager.recording.frame_writer import encode_history
-    from swarmlab.manager.recording.frames import decode_frames
+    from swarmlab.own_cluster.daemon.stored_logs import read_history
     from swarmlab.plugin import with_default_plugins
 
     snapshot, entries = read_history(Path(options.state_dir).absolute())
@@ -103,9 +103,9 @@ def _kept(path: Path, options: argparse.Namespace) -> int:
 async def _recorded(
     client: Client, path: Path, stop: asyncio.Event, options: argparse.Namespace
 ) -> tuple[_RecordingStats, int]:
+    from swarmlab.control_plane.recording import RecordingEnd
+    from swarmlab.control_plane.recording.frames import decode_frames, encode_frame
     from swarmlab.edges.disk.recording import RecordingFile
-    from swarmlab.manager.recording import RecordingEnd
-    from swarmlab.manager.recording.frames import decode_frames, encode_frame
 
     count, shown, duration = _RecordingStats(), not options.quiet and on_terminal(), getattr(options, "for") or 0
     with ExitStack() as stack:

@@ -3,7 +3,7 @@
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.bench.arguments import add_challenge
 from swarmlab.cli.parser import Parser, add_output, add_results
-from swarmlab.notation.numbers import count, percentage, positive, whole_number
+from swarmlab.formats.notation.numbers import count, percentage, positive, whole_number
 
 
 def openb_arguments(parser: Parser) -> None:

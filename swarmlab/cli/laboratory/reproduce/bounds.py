@@ -10,8 +10,8 @@ from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column
-from swarmlab.reproduce.bound_tasks import TASKS, BoundInstance, MachineTime, bound_of, run_strategy
-from swarmlab.reproduce.machine_bound import require_solver
+from swarmlab.studies.reproduce.bound_tasks import TASKS, BoundInstance, MachineTime, bound_of, run_strategy
+from swarmlab.studies.reproduce.machine_bound import require_solver
 
 #: Default of --seeds.
 SEEDS = 2

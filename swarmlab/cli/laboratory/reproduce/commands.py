@@ -1,4 +1,4 @@
-"""The reproduce commands: published experiments; see `swarmlab.experiment`."""
+"""The reproduce commands: published experiments; see `swarmlab.laboratory.experiment`."""
 
 import argparse
 import statistics
@@ -13,10 +13,10 @@ from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import count_text, print_line, report_failures, show
 from swarmlab.cli.output.table import Column
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 
 if TYPE_CHECKING:
-    from swarmlab.reproduce.openb_experiment import OpenbResult
+    from swarmlab.studies.reproduce.openb_experiment import OpenbResult
 
 #: {list of tasks: maximum difference from a published mean, in percentage points}, and that for other lists.
 TOLERANCES, TOLERANCE = {"default": 0.3}, 0.4
@@ -65,8 +65,15 @@ COLUMNS: tuple[Column[PolicyResult], ...] = (
 
 def openb(options: argparse.Namespace) -> int:
     """Run the policies with each seed; exit code 1 if a mean or their order differs from the publication."""
-    from swarmlab.reproduce.openb_experiment import FIRST_SEED, POINTS, POLICIES, SEEDS, policy_of, published_allocation
-    from swarmlab.traces.formats.openb import read_machines, read_tasks
+    from swarmlab.laboratory.traces.formats.openb import read_machines, read_tasks
+    from swarmlab.studies.reproduce.openb_experiment import (
+        FIRST_SEED,
+        POINTS,
+        POLICIES,
+        SEEDS,
+        policy_of,
+        published_allocation,
+    )
 
     chosen = {name: POLICIES[name] for name in choose_parts("--policies", options.policies, POLICIES)}
     chosen |= {name: policy_of(name) for name in options.strategy}
@@ -148,7 +155,7 @@ def _print_bad_rows(bad: Sequence[object]) -> None:
 
 
 def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) -> "OpenbResult":
-    from swarmlab.reproduce.openb_experiment import run
+    from swarmlab.studies.reproduce.openb_experiment import run
 
     return run(machines, tasks, *which)
 
@@ -156,7 +163,7 @@ def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) 
 def _row(
     own: Sequence["OpenbResult"], first: Sequence["OpenbResult"], policy: Any, known: float | None, at: int
 ) -> PolicyResult:
-    from swarmlab.experiment.ab.intervals import mean_interval
+    from swarmlab.laboratory.ab.intervals import mean_interval
 
     values = [result.at(at) for result in own]
     leads = [value - result.at(at) for value, result in zip(values, first, strict=False)]
@@ -181,7 +188,7 @@ def _row(
 
 def _failures(rows: Sequence[PolicyResult], tolerance: float) -> list[str]:
     """Return the differences from the publication: means, and the order of the policies."""
-    from swarmlab.reproduce.openb_experiment import SEEDS
+    from swarmlab.studies.reproduce.openb_experiment import SEEDS
 
     compared = [row for row in rows if row.published is not None and row.difference is not None]
     found = [
@@ -198,7 +205,7 @@ def _failures(rows: Sequence[PolicyResult], tolerance: float) -> list[str]:
 
 
 def _format_lead(row: PolicyResult) -> str:
-    from swarmlab.experiment.reports.report_text import format_mean
+    from swarmlab.laboratory.reports.report_text import format_mean
 
     return format_mean(row.lead, row.lead_interval, sign="+")
 

@@ -10,9 +10,9 @@ from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import output_file, print_line, report_failures, show, write_file
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.reports.report_text import format_mean
-from swarmlab.notation.errors import UsageError
-from swarmlab.reproduce.frontier import (
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.reports.report_text import format_mean
+from swarmlab.studies.reproduce.frontier import (
     FRONTIER,
     FrontierRow,
     FrontierRule,
@@ -21,10 +21,10 @@ from swarmlab.reproduce.frontier import (
     run_frontier,
     summarize_task,
 )
-from swarmlab.reproduce.frontier_page import draw_unused_room, write_frontier_page
-from swarmlab.reproduce.machine_bound import require_solver
-from swarmlab.reproduce.openb_experiment import policy_of
-from swarmlab.reproduce.unused_room import UnusedRoom
+from swarmlab.studies.reproduce.frontier_page import draw_unused_room, write_frontier_page
+from swarmlab.studies.reproduce.machine_bound import require_solver
+from swarmlab.studies.reproduce.openb_experiment import policy_of
+from swarmlab.studies.reproduce.unused_room import UnusedRoom
 
 COLUMNS: tuple[Column[FrontierRow], ...] = (
     Column("TASK", lambda row: row.task),

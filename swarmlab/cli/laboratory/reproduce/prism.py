@@ -9,10 +9,18 @@ from swarmlab import api
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import report_failures, show
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.runs import CandidateLimits
-from swarmlab.reproduce.machine_bound import require_solver
-from swarmlab.reproduce.prism import PUBLISHED, SEED, make_instances, place_greedily, pressure, score, solve_instance
-from swarmlab.reproduce.prism_program import run_program
+from swarmlab.laboratory.experiment.runs import CandidateLimits
+from swarmlab.studies.reproduce.machine_bound import require_solver
+from swarmlab.studies.reproduce.prism import (
+    PUBLISHED,
+    SEED,
+    make_instances,
+    place_greedily,
+    pressure,
+    score,
+    solve_instance,
+)
+from swarmlab.studies.reproduce.prism_program import run_program
 
 
 class ProgramScore(api.Value, frozen=True, kw_only=True):

@@ -9,10 +9,12 @@ from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.results import make_results_directory
-from swarmlab.experiment.runs import RunResult
-from swarmlab.notation.errors import UsageError
-from swarmlab.reproduce.queue_experiment import (
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.experiment.results import make_results_directory
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.formats.detection import locate_trace
+from swarmlab.studies.reproduce.queue_experiment import (
     BATCH_RULES,
     GPU_RULES,
     PUBLISHED,
@@ -22,8 +24,6 @@ from swarmlab.reproduce.queue_experiment import (
     run_batch_log,
     run_gpu_log,
 )
-from swarmlab.traces.csv_cells import write_csv_rows
-from swarmlab.traces.formats.detection import locate_trace
 
 #: {file in the public data: its nodes, if it has GPU jobs}
 _LOGS = {"kth-sp2.swf.gz": 0, "kth-sp2-no-ties.swf.gz": 0, "itp06.csv.gz": 16}

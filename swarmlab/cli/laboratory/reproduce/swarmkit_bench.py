@@ -5,10 +5,10 @@ import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
 
 from swarmlab import api
-from swarmlab.bench.scheduler import scheduler_bench
 from swarmlab.cli.laboratory.parallel import choose_parts
 from swarmlab.cli.output.formats import progress_bar, report_failures, show
 from swarmlab.cli.output.table import Column
+from swarmlab.studies.bench.scheduler import scheduler_bench
 
 
 class SwarmKitCase(api.Value, frozen=True, kw_only=True):

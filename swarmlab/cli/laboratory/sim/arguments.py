@@ -14,8 +14,8 @@ from swarmlab.cli.parser import (
     add_preemption_cost,
     add_results,
 )
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count, positive, span
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count, positive, span
 
 
 def run_arguments(parser: Parser) -> None:

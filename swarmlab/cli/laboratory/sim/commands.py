@@ -14,11 +14,11 @@ from swarmlab.cli.laboratory.sim.export import MetricsExport
 from swarmlab.cli.output.formats import output_file, print_line, progress_bar, report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags, limits_of
-from swarmlab.notation.errors import InvalidInput, UsageError
-from swarmlab.notation.key_values import labels
+from swarmlab.formats.notation.errors import InvalidInput, UsageError
+from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.runs import Run, RunResult
+    from swarmlab.laboratory.experiment.runs import Run, RunResult
     from swarmlab.sim import Regret, ScenarioResult
 
 
@@ -26,8 +26,8 @@ def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
     log = output_file("--log", options.log)
     _check_flags(options)
-    from swarmlab.experiment.results import DECISIONS, RUN_COLUMNS, save
-    from swarmlab.experiment.simulate import check_move_settings
+    from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
+    from swarmlab.laboratory.experiment.simulate import check_move_settings
 
     runs = _runs(options)
     check_move_settings(runs[0])
@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
         if directory is not None:
             save(results[0], directory, log)
     if wants_page(options):
-        from swarmlab.experiment.reports.run_scenes import scenario_scene
+        from swarmlab.laboratory.reports.run_scenes import scenario_scene
 
         return show_page(scenario_scene(results), options)
     if summaries:
@@ -86,7 +86,7 @@ def _check_flags(options: argparse.Namespace) -> None:
         if not Path(options.scenario).is_file():
             raise InvalidInput(f"{options.scenario}: no such file")
     elif wants_page(options):
-        from swarmlab.traces.sources import is_scenario
+        from swarmlab.laboratory.traces.sources import is_scenario
 
         if not is_scenario(options.workload):
             remedy = "for a trace, use --output DIR and then 'sim show DIR --page'"
@@ -97,7 +97,7 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
     """Return the run that is reported, and then those that a page or Grafana shows beside it."""
     from msgspec.structs import replace
 
-    from swarmlab.experiment.runs import Run
+    from swarmlab.laboratory.experiment.runs import Run
 
     setting = call_with_flags(
         Run,
@@ -134,7 +134,7 @@ def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport
 
 def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) -> Path | None:
     """Create the folder of --output for these tables before a long run, and return it; None without the flag."""
-    from swarmlab.experiment.results import make_results_directory, require_own_tables
+    from swarmlab.laboratory.experiment.results import make_results_directory, require_own_tables
 
     if not text:
         return None
@@ -150,8 +150,8 @@ def _simulate(
     runs: Sequence["Run"], log: Path | None, export: MetricsExport | None, options: argparse.Namespace
 ) -> tuple[list["RunResult"], list["ScenarioResult"]]:
     """Return the result of each run, and with --scenario its summary. The first one writes the `log`."""
-    from swarmlab.experiment.runs import Interrupted
-    from swarmlab.experiment.simulate import open_host, simulate, simulate_scenario
+    from swarmlab.laboratory.experiment.runs import Interrupted
+    from swarmlab.laboratory.experiment.simulate import open_host, simulate, simulate_scenario
 
     results, summaries = [], []
     for place, run in enumerate(runs):
@@ -219,8 +219,8 @@ def format_figure(value: float) -> str:
 
 
 def _show(outcome: "RunResult", output: str) -> None:
-    from swarmlab.experiment.measures import better_direction
-    from swarmlab.experiment.recorded_waits import recorded_metrics
+    from swarmlab.laboratory.experiment.measures import better_direction
+    from swarmlab.laboratory.experiment.recorded_waits import recorded_metrics
 
     metrics, recorded = dict(sorted(outcome.metrics.items())), recorded_metrics(outcome)
     # Without the time series, which are for plots; --output writes them.

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
 from swarmlab.cli.parser import Parser
-from swarmlab.notation.errors import CommandError, UsageError
-from swarmlab.notation.numbers import span
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.formats.notation.numbers import span
 
 if TYPE_CHECKING:
     from swarmlab import api
-    from swarmlab.experiment.arm_recorder import ArmRecorder
-    from swarmlab.experiment.reports.run_series import RunSeries
-    from swarmlab.experiment.runs import RunResult
-    from swarmlab.manager.simulation import CommittingCluster, SampleTimer
-    from swarmlab.metrics.arm_sample import ArmSample
+    from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
+    from swarmlab.framework.metrics.arm_sample import ArmSample
+    from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder
+    from swarmlab.laboratory.experiment.runs import RunResult
+    from swarmlab.laboratory.reports.run_series import RunSeries
 
 OPENMETRICS = "openmetrics"
 
@@ -75,7 +75,7 @@ class ArmExport:
     _recorder: "ArmRecorder"
 
     def __init__(self, name: str, options: argparse.Namespace) -> None:
-        from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
+        from swarmlab.framework.metrics.openmetrics_writer import OpenMetricsWriter
 
         self.name = name
         self._options = options
@@ -84,7 +84,7 @@ class ArmExport:
     def follow(self, cluster: "CommittingCluster", end: "api.Duration") -> None:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
-        from swarmlab.experiment.arm_recorder import ArmRecorder
+        from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder
         from swarmlab.sim.scraping import SCRAPES, scrape, scrape_interval
 
         every = self._options.export_every
@@ -127,9 +127,9 @@ class MetricsExport:
     def write(self, logs: Sequence[str], result: "RunResult | None" = None) -> None:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
-        from swarmlab.experiment.measures import ADVISORY, purpose_metrics
-        from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
-        from swarmlab.metrics.arm_sample import arm_labels
+        from swarmlab.framework.metrics.arm_sample import arm_labels
+        from swarmlab.laboratory.experiment.measures import ADVISORY, purpose_metrics
+        from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_name, with_series
 
         options, name = self._options, self._labels.get("run", self._run)
         samples = [arm.finish() for arm in self.arms]

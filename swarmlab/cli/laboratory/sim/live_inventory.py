@@ -8,8 +8,8 @@ import msgspec
 
 from swarmlab.cli.connection.kubernetes_attachment import as_unreachable
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, ListPage, WatchBroken, connect_kubernetes
-from swarmlab.traces.formats.kubernetes import to_trace
-from swarmlab.traces.trace import Trace
+from swarmlab.laboratory.traces.formats.kubernetes import to_trace
+from swarmlab.laboratory.traces.trace import Trace
 
 _FORBIDDEN = 403
 

@@ -10,10 +10,10 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, progress_bar, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
-from swarmlab.notation.errors import suggest_names
+from swarmlab.formats.notation.errors import suggest_names
 
 if TYPE_CHECKING:
-    from swarmlab.traces.trace import Trace
+    from swarmlab.laboratory.traces.trace import Trace
 
 #: Column of the placement that the source reports.
 NOW = "now"
@@ -31,7 +31,7 @@ class NodePlacement(api.Value, frozen=True, kw_only=True):
 
 def place(options: argparse.Namespace) -> int:
     """Simulate the workload with each strategy, and show the tasks on each node."""
-    from swarmlab.traces.sources import open_trace
+    from swarmlab.laboratory.traces.sources import open_trace
 
     live = None
     if options.kube is not None:
@@ -77,8 +77,8 @@ def _simulate(
     options: argparse.Namespace, strategy: str, live: "Trace | None"
 ) -> tuple[dict[str, Counter[str]], tuple[str, ...]]:
     """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
-    from swarmlab.experiment.runs import Run
-    from swarmlab.experiment.simulate import simulate
+    from swarmlab.laboratory.experiment.runs import Run
+    from swarmlab.laboratory.experiment.simulate import simulate
 
     clusters = []
     run = call_with_flags(Run, options, strategy=strategy, metrics=("placed",))

@@ -16,17 +16,17 @@ from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.runs import RunResult
+    from swarmlab.laboratory.experiment.runs import RunResult
 
 
 def show(options: argparse.Namespace) -> int:
     """Print the results in the folders, and draw plots; or repeat the runs, and show them as a page."""
-    from swarmlab.experiment.results import load
+    from swarmlab.laboratory.experiment.results import load
 
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}
     if wants_page(options) and options.html and all(run.periods for run in runs.values()):
-        from swarmlab.experiment.reports.html_report import jobs_html
+        from swarmlab.laboratory.reports.html_report import jobs_html
 
         write_file("--html", Path(options.html), jobs_html(_by_title(runs)))
         print_line(f"written: {options.html}; open it in a browser")
@@ -55,7 +55,7 @@ def show(options: argparse.Namespace) -> int:
 
 
 def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
-    from swarmlab.experiment.reports.run_scenes import record_runs
+    from swarmlab.laboratory.reports.run_scenes import record_runs
 
     settings = {(run.run.workload, run.run.cluster, run.run.seed, run.run.horizon) for run in runs.values()}
     if len(settings) > 1:
@@ -71,7 +71,7 @@ def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
 
 def _can_draw(wanted: bool | None) -> bool:
     """Return whether to draw plots. Without matplotlib, the tables are still shown, unless --plots was given."""
-    from swarmlab.experiment.reports.plots import require_matplotlib
+    from swarmlab.laboratory.reports.plots import require_matplotlib
 
     if wanted is False:
         return False
@@ -86,7 +86,7 @@ def _can_draw(wanted: bool | None) -> bool:
 
 
 def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) -> None:
-    from swarmlab.experiment.measures import better_direction
+    from swarmlab.laboratory.experiment.measures import better_direction
 
     metrics = [
         (name, *(format_figure(run.metrics[name]) if name in run.metrics else "" for run in runs.values()))
@@ -135,7 +135,7 @@ def _by_title(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
 
 def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
     """Draw plots of all runs together, and return the files."""
-    from swarmlab.experiment.reports import plots, run_charts
+    from swarmlab.laboratory.reports import plots, run_charts
 
     drawn = _by_title({name: run for name, run in runs.items() if run.at})
     if not drawn:

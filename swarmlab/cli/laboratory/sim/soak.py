@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import show_data
-from swarmlab.notation.errors import UsageError
+from swarmlab.formats.notation.errors import UsageError
 from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, run_operations, run_seed, write_scenario
 
 #: Default of --seeds.

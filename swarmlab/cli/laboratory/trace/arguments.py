@@ -1,8 +1,8 @@
 """Flags of the trace commands."""
 
 from swarmlab.cli.parser import Parser, add_output
-from swarmlab.notation.errors import UsageError
-from swarmlab.notation.numbers import count
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.numbers import count
 
 _WORKLOAD = (
     "WORKLOAD is a file or folder, FORMAT:PATH, or a generator such as poisson:rate=5/s,lifetime=10m. ' + ' joins\n"

@@ -10,13 +10,13 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, progress_bar, show_data
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
-from swarmlab.notation.errors import InvalidInput
+from swarmlab.formats.notation.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from swarmlab.traces import Trace
-    from swarmlab.traces.distributions import Setting
-    from swarmlab.traces.formats.detection import TraceReader
-    from swarmlab.traces.summary import CommonKind, ResourceDemand, Shape, Summary
+    from swarmlab.laboratory.traces import Trace
+    from swarmlab.laboratory.traces.distributions import Setting
+    from swarmlab.laboratory.traces.formats.detection import TraceReader
+    from swarmlab.laboratory.traces.summary import CommonKind, ResourceDemand, Shape, Summary
 
 #: Maximum number of unreadable rows to list.
 ROWS = 10
@@ -71,7 +71,7 @@ def _amount(resource: str, amount: float) -> str:
 def import_(options: argparse.Namespace) -> int:
     """Write the workload to the file."""
     if not options.workload:
-        from swarmlab.traces.formats import detection as formats
+        from swarmlab.laboratory.traces.formats import detection as formats
 
         show_rows([(name, formats.find_reader(name)) for name in formats.FORMATS], FORMATS, output="table")
         print("\nswarm or swarm:ADDRESS reads a running Docker swarm.")
@@ -81,8 +81,8 @@ def import_(options: argparse.Namespace) -> int:
 
 def generate(options: argparse.Namespace) -> int:
     """Write a generated workload to the file; without arguments, list generators and transforms."""
-    from swarmlab.traces.generators import GENERATORS
-    from swarmlab.traces.transforms import STEPS
+    from swarmlab.laboratory.traces.generators import GENERATORS
+    from swarmlab.laboratory.traces.transforms import STEPS
 
     if not options.workload:
         for title, known in (("generators", GENERATORS), ("transforms", STEPS)):
@@ -102,10 +102,10 @@ def generate(options: argparse.Namespace) -> int:
 
 def info(options: argparse.Namespace) -> int:
     """Show statistics of a workload."""
-    from swarmlab.traces.cluster_fit import fit_to_machines
-    from swarmlab.traces.sources import with_cluster
-    from swarmlab.traces.summary import summarize
-    from swarmlab.traces.trace import SkippedRows, report_notes
+    from swarmlab.laboratory.traces.cluster_fit import fit_to_machines
+    from swarmlab.laboratory.traces.sources import with_cluster
+    from swarmlab.laboratory.traces.summary import summarize
+    from swarmlab.laboratory.traces.trace import SkippedRows, report_notes
 
     cluster, report = options.cluster or "", SkippedRows()
     trace, notes = with_cluster(_open(options, cluster), cluster, options.seed or 0)
@@ -120,7 +120,7 @@ def info(options: argparse.Namespace) -> int:
 
 def show(options: argparse.Namespace) -> int:
     """Draw a workload."""
-    from swarmlab.traces.summary import trace_shape
+    from swarmlab.laboratory.traces.summary import trace_shape
 
     trace = _open(options)
     found = trace_shape(trace, WIDTH)
@@ -196,8 +196,8 @@ def _report(trace: "Trace", notes: Sequence[str] = ()) -> None:
 
 
 def _write(options: argparse.Namespace, strict: bool) -> int:
-    from swarmlab.traces.formats.csv_format import write_csv, write_table
-    from swarmlab.traces.formats.json_format import write_json
+    from swarmlab.laboratory.traces.formats.csv_format import write_csv, write_table
+    from swarmlab.laboratory.traces.formats.json_format import write_json
 
     path = Path(options.file)
     name = path.name.lower()
@@ -227,7 +227,7 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
 
 
 def _open(options: argparse.Namespace, cluster: str = "") -> "Trace":
-    from swarmlab.traces.sources import open_trace
+    from swarmlab.laboratory.traces.sources import open_trace
 
     with progress_bar("reading") as progress:
         return open_trace(options.workload, options.seed or 0, progress=progress, cluster=cluster)

@@ -14,11 +14,21 @@ again after the commit. The store also repeats the checks of names and versions,
 then.
 """
 
-from swarmlab.manager.controlapi.clusters import choose_strategy, get_cluster, list_clusters, update_cluster
-from swarmlab.manager.controlapi.lookup import get_object
-from swarmlab.manager.controlapi.networks import create_network, get_network, list_networks, remove_network
-from swarmlab.manager.controlapi.nodes import get_node, list_nodes, remove_node, update_node
-from swarmlab.manager.controlapi.payloads import (
+from swarmlab.control_plane.manager.controlapi.clusters import (
+    choose_strategy,
+    get_cluster,
+    list_clusters,
+    update_cluster,
+)
+from swarmlab.control_plane.manager.controlapi.lookup import get_object
+from swarmlab.control_plane.manager.controlapi.networks import (
+    create_network,
+    get_network,
+    list_networks,
+    remove_network,
+)
+from swarmlab.control_plane.manager.controlapi.nodes import get_node, list_nodes, remove_node, update_node
+from swarmlab.control_plane.manager.controlapi.payloads import (
     create_config,
     create_secret,
     get_secret,
@@ -29,7 +39,7 @@ from swarmlab.manager.controlapi.payloads import (
     update_config,
     update_secret,
 )
-from swarmlab.manager.controlapi.resources import (
+from swarmlab.control_plane.manager.controlapi.resources import (
     create_extension,
     create_resource,
     list_resources,
@@ -37,7 +47,7 @@ from swarmlab.manager.controlapi.resources import (
     remove_resource,
     update_resource,
 )
-from swarmlab.manager.controlapi.services import (
+from swarmlab.control_plane.manager.controlapi.services import (
     create_service,
     get_service,
     list_service_statuses,
@@ -46,9 +56,9 @@ from swarmlab.manager.controlapi.services import (
     scale_service,
     update_service,
 )
-from swarmlab.manager.controlapi.tasks import attach_network, detach_network, list_tasks, remove_task
-from swarmlab.manager.controlapi.volumes import create_volume, list_volumes, remove_volume, update_volume
-from swarmlab.manager.controlapi.warnings import service_warnings
+from swarmlab.control_plane.manager.controlapi.tasks import attach_network, detach_network, list_tasks, remove_task
+from swarmlab.control_plane.manager.controlapi.volumes import create_volume, list_volumes, remove_volume, update_volume
+from swarmlab.control_plane.manager.controlapi.warnings import service_warnings
 
 __all__ = [
     "attach_network",

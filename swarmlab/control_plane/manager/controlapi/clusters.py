@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import ADDRESS_POOL, CLUSTER_NAME, SUBNET_SIZE, VXLAN_UDP_PORT
 from swarmlab.api.validation import check_cluster_spec
-from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at
-from swarmlab.manager.controlapi.nodes import current_blacklist
+from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at
+from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import by_label, choices_of, parse_choice, with_choice
-from swarmlab.store import Snapshot
 
 _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 #: Shortest validity of a node certificate. Source: SwarmKit `ca.MinNodeCertExpiration`.

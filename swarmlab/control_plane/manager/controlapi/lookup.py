@@ -6,10 +6,10 @@ from typing import TypeVar, cast
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.task_states import is_overlay_attachment
-from swarmlab.store import By, Snapshot
-from swarmlab.store.find import annotations_of, matcher
-from swarmlab.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
+from swarmlab.framework.store import By, Snapshot
+from swarmlab.framework.store.find import annotations_of, matcher
+from swarmlab.framework.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
+from swarmlab.scheduling.facts.task_states import is_overlay_attachment
 
 T = TypeVar("T", bound=api.StoreObject)
 

@@ -5,7 +5,15 @@ import random
 
 from swarmlab import api
 from swarmlab.api.validation import check_network_name
-from swarmlab.manager.allocator import (
+from swarmlab.control_plane.manager.controlapi.lookup import (
+    EVERYTHING,
+    filter_objects,
+    get_object,
+    require_free_name,
+    require_unused,
+)
+from swarmlab.framework.store import ReferencesNetwork, Snapshot
+from swarmlab.scheduling.allocator import (
     LONGEST_PREFIX,
     NODE_LOCAL_DRIVERS,
     PREDEFINED,
@@ -14,17 +22,15 @@ from swarmlab.manager.allocator import (
     is_ingress,
     publishes_through_ingress,
 )
-from swarmlab.manager.allocator.carriers import (
+from swarmlab.scheduling.allocator.carriers import (
     NODE_KINDS,
     NODES_OPTION,
     NetworkCarriers,
     runs_containers,
     why_no_overlay,
 )
-from swarmlab.manager.allocator.networks import to_removed
-from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, require_free_name, require_unused
-from swarmlab.manager.task_states import tasks_holding
-from swarmlab.store import ReferencesNetwork, Snapshot
+from swarmlab.scheduling.allocator.networks import to_removed
+from swarmlab.scheduling.facts.task_states import tasks_holding
 
 #: Supported drivers; empty is overlay.
 DRIVERS = frozenset({"", "overlay"}) | NODE_LOCAL_DRIVERS

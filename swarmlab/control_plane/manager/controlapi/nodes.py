@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import NODE_CERT_EXPIRY
 from swarmlab.api.objects import node_name
-from swarmlab.manager.controlapi.lookup import (
+from swarmlab.control_plane.manager.controlapi.lookup import (
     EVERYTHING,
     filter_objects,
     get_object,
@@ -15,7 +15,7 @@ from swarmlab.manager.controlapi.lookup import (
     matches_labels,
     matches_value,
 )
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
 
 #: Removed nodes stay on the blacklist for this long after their certificate expired. Source: SwarmKit
 #: `manager/controlapi`.

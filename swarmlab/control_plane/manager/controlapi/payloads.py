@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.validation import check_config_spec, check_secret_spec
-from swarmlab.manager.controlapi.lookup import (
+from swarmlab.control_plane.manager.controlapi.lookup import (
     EVERYTHING,
     filter_objects,
     get_object,
@@ -15,7 +15,7 @@ from swarmlab.manager.controlapi.lookup import (
     require_free_name,
     require_unused,
 )
-from swarmlab.store import ReferencesConfig, ReferencesSecret, Snapshot
+from swarmlab.framework.store import ReferencesConfig, ReferencesSecret, Snapshot
 
 Payload = TypeVar("Payload", api.Secret, api.Config)
 

@@ -5,9 +5,15 @@ import random
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at, require_free_name
-from swarmlab.store import ByKind, Snapshot
-from swarmlab.store.refusals import to_name_conflict
+from swarmlab.control_plane.manager.controlapi.lookup import (
+    EVERYTHING,
+    filter_objects,
+    get_object,
+    get_object_at,
+    require_free_name,
+)
+from swarmlab.framework.store import ByKind, Snapshot
+from swarmlab.framework.store.refusals import to_name_conflict
 
 
 def create_resource(

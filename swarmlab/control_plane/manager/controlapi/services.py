@@ -10,9 +10,7 @@ from swarmlab.api.defaults import with_defaults
 from swarmlab.api.objects import runtime_of
 from swarmlab.api.specs import mode_of
 from swarmlab.api.validation import check_mode, check_service_spec, raise_invalid
-from swarmlab.manager.allocator import PREDEFINED, find_network, is_ingress
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.controlapi.lookup import (
+from swarmlab.control_plane.manager.controlapi.lookup import (
     EVERYTHING,
     filter_objects,
     get_object,
@@ -21,11 +19,13 @@ from swarmlab.manager.controlapi.lookup import (
     matches_value,
     require_free_name,
 )
-from swarmlab.manager.data_nodes import RETURN_TO_DATA
-from swarmlab.manager.job_labels import parse_priority
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import AFFINITY_LABEL, affinity_terms, parse_switch
 from swarmlab.plugin.run_times import parse_run_time
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.allocator import PREDEFINED, find_network, is_ingress
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA
+from swarmlab.scheduling.facts.job_labels import parse_priority
 
 #: Most tasks that one service may ask for: so many for each node, and at least `MOST_TASKS` for nodes that join later.
 #: Each task takes about 1 KiB of every manager's memory, whether a node has room for it or not.

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.objects import runtime_of, task_name
-from swarmlab.manager.allocator import find_network
-from swarmlab.manager.allocator.carriers import has_driver
-from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, matches_value
-from swarmlab.manager.network_troubles import unreached_nodes
-from swarmlab.manager.orchestrator.slots import DirtyCheck
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, matches_value
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.allocator import find_network
+from swarmlab.scheduling.allocator.carriers import has_driver
+from swarmlab.scheduling.facts.network_troubles import unreached_nodes
+from swarmlab.scheduling.orchestrator.slots import DirtyCheck
 
 
 def list_tasks(view: Snapshot, filters: api.Filters = EVERYTHING) -> tuple[api.Task, ...]:

@@ -5,8 +5,14 @@ import random
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at, matches_value
-from swarmlab.store import Snapshot
+from swarmlab.control_plane.manager.controlapi.lookup import (
+    EVERYTHING,
+    filter_objects,
+    get_object,
+    get_object_at,
+    matches_value,
+)
+from swarmlab.framework.store import Snapshot
 
 
 def create_volume(view: Snapshot, spec: api.VolumeSpec, ids: random.Random) -> tuple[api.Changes, api.Volume]:

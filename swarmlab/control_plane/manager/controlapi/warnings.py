@@ -11,7 +11,10 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE, SIMULATED_LABEL
 from swarmlab.api.quantities import format_bytes, format_cpus
-from swarmlab.manager.allocator.carriers import (
+from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import OWN, WHOLE, Term, affinity_terms, families, format_term
+from swarmlab.scheduling.allocator.carriers import (
     NODES_OPTION,
     NetworkCarriers,
     carrier_of,
@@ -19,8 +22,8 @@ from swarmlab.manager.allocator.carriers import (
     runs_containers,
     why_no_overlay,
 )
-from swarmlab.manager.allocator.networks import OVERLAY, connects_tasks, driver_state_name, find_network
-from swarmlab.manager.constraint import (
+from swarmlab.scheduling.allocator.networks import OVERLAY, connects_tasks, driver_state_name, find_network
+from swarmlab.scheduling.facts.constraint import (
     ATTRIBUTES,
     ENGINE_LABELS,
     NODE_LABELS,
@@ -29,13 +32,10 @@ from swarmlab.manager.constraint import (
     canonical_key,
     node_attribute,
 )
-from swarmlab.manager.controlapi.nodes import engine_labels
-from swarmlab.manager.data_nodes import find_binding_data, read_shared_storage
-from swarmlab.manager.mounts import find_engine_socket
-from swarmlab.manager.scheduler.columns.demand import generic_supplies, held_units
-from swarmlab.plugin import OWN, WHOLE, Term, affinity_terms, families, format_term
+from swarmlab.scheduling.facts.data_nodes import find_binding_data, read_shared_storage
+from swarmlab.scheduling.facts.mounts import find_engine_socket
+from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.settings import SERVICE_SETTINGS
-from swarmlab.store import Snapshot
 
 #: Directory of secrets in containers.
 _SECRETS = PurePosixPath("/run/secrets")

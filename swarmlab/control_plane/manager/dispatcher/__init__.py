@@ -7,6 +7,11 @@ Gives: session messages, assignments, node states, task statuses, event records 
 Never: decides which node runs a task, or moves tasks of a node that is only disconnected.
 """
 
-from swarmlab.manager.dispatcher.dispatcher import ORPHAN_AFTER, Dispatcher, ManagersChanged, ProcessStalled
+from swarmlab.control_plane.manager.dispatcher.dispatcher import (
+    ORPHAN_AFTER,
+    Dispatcher,
+    ManagersChanged,
+    ProcessStalled,
+)
 
 __all__ = ["ORPHAN_AFTER", "Dispatcher", "ManagersChanged", "ProcessStalled"]

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Effect, ProposalItem, ProposalQueue, Proposed, Record
-from swarmlab.store import Snapshot
+from swarmlab.framework.component import Effect, ProposalItem, ProposalQueue, Proposed, Record
+from swarmlab.framework.store import Snapshot
 
 #: Message of a DISCONNECTED node that has given no reason.
 CONNECTION_LOST = "connection lost"

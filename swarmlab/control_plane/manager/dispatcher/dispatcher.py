@@ -8,20 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE, RESTARTING
-from swarmlab.component import (
-    DELAY_TIMER,
-    RETRY_TIMER,
-    DelayQueue,
-    Disconnected,
-    Effect,
-    Event,
-    Proposed,
-    Received,
-    Record,
-    Send,
-    TimerFired,
-)
-from swarmlab.manager.dispatcher.assignments import (
+from swarmlab.control_plane.manager.dispatcher.assignments import (
     GRACE,
     GRACE_UNKNOWN,
     MIN_GRACE_UNKNOWN,
@@ -37,9 +24,22 @@ from swarmlab.manager.dispatcher.assignments import (
     task_events,
     with_jitter,
 )
-from swarmlab.manager.route_distributor import RelayReported, TasksWithdrawn
-from swarmlab.metrics.registry import MetricsSnapshot
-from swarmlab.store import BecameLeader, Committed, Snapshot
+from swarmlab.control_plane.manager.route_distributor import RelayReported, TasksWithdrawn
+from swarmlab.framework.component import (
+    DELAY_TIMER,
+    RETRY_TIMER,
+    DelayQueue,
+    Disconnected,
+    Effect,
+    Event,
+    Proposed,
+    Received,
+    Record,
+    Send,
+    TimerFired,
+)
+from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 
 #: Reports are written at once if the last write is this long ago, otherwise after this time ...
 FLUSH_PERIOD = api.Duration(100 * api.MILLISECOND)

@@ -8,8 +8,8 @@ Gives: a snapshot of all series. A commit costs its changes, a scrape costs node
 Never: decides, proposes, or changes what another component decides.
 """
 
-from swarmlab.manager.meter.meter import ManagerMeter
-from swarmlab.manager.meter.network_trouble_cache import NetworkTroubleCache
-from swarmlab.manager.meter.node_loads import NodeLoads
+from swarmlab.control_plane.manager.meter.meter import ManagerMeter
+from swarmlab.control_plane.manager.meter.network_trouble_cache import NetworkTroubleCache
+from swarmlab.control_plane.manager.meter.node_loads import NodeLoads
 
 __all__ = ["ManagerMeter", "NetworkTroubleCache", "NodeLoads"]

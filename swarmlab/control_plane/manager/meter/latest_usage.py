@@ -8,10 +8,10 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
-from swarmlab.manager.task_states import is_live
-from swarmlab.metrics.registry import Labels
+from swarmlab.framework.metrics.registry import Labels
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin.hosting.usage_history import UsageHistory
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import is_live
 
 
 class LatestUsage:

@@ -5,18 +5,18 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.component import Effect, Event
-from swarmlab.manager.meter.latest_usage import LatestUsage
-from swarmlab.manager.meter.network_trouble_cache import NetworkTroubleCache, trouble_gauges
-from swarmlab.manager.meter.node_loads import NodeLoads
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.metrics.arm_sample import live_arm_labels
-from swarmlab.metrics.catalogue import HOOKS
-from swarmlab.metrics.registry import Distribution, Labels, MetricRegistry, MetricsSnapshot
+from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
+from swarmlab.control_plane.manager.meter.network_trouble_cache import NetworkTroubleCache, trouble_gauges
+from swarmlab.control_plane.manager.meter.node_loads import NodeLoads
+from swarmlab.framework.component import Effect, Event
+from swarmlab.framework.metrics.arm_sample import live_arm_labels
+from swarmlab.framework.metrics.catalogue import HOOKS
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricRegistry, MetricsSnapshot
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import Host
-from swarmlab.store import BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.rebalancer import Rebalancer
+from swarmlab.scheduling.rebalancer.state import MoveBudget
+from swarmlab.scheduling.scheduler import Scheduler
 
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _COMPLETE = api.TaskState.COMPLETE

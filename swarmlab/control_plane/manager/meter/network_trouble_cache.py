@@ -5,10 +5,15 @@ from collections.abc import Iterable, Sequence
 from itertools import chain, islice
 
 from swarmlab import api
-from swarmlab.manager.network_troubles import NetworkTrouble, find_full_subnets, find_node_troubles, held_addresses
-from swarmlab.metrics.catalogue import MOST_NETWORK_TROUBLES
-from swarmlab.metrics.registry import Labels
-from swarmlab.store import Snapshot
+from swarmlab.framework.metrics.catalogue import MOST_NETWORK_TROUBLES
+from swarmlab.framework.metrics.registry import Labels
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.network_troubles import (
+    NetworkTrouble,
+    find_full_subnets,
+    find_node_troubles,
+    held_addresses,
+)
 
 
 class NetworkTroubleCache:

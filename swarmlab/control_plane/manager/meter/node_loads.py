@@ -10,11 +10,11 @@ import numpy as np
 import numpy.typing as npt
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
-from swarmlab.metrics import quality
-from swarmlab.metrics.arm_sample import ArmSample
-from swarmlab.metrics.registry import Labels, LazyGauge, MetricRegistry
-from swarmlab.store import Snapshot
+from swarmlab.framework.metrics import quality
+from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.framework.metrics.registry import Labels, LazyGauge, MetricRegistry
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
 
 #: Most nodes and services in the sample of an arm. More do not fit on a dashboard.
 ARM_NODES, ARM_SERVICES = 200, 12

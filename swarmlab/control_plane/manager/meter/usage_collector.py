@@ -2,9 +2,9 @@
 
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE, UNMEASURED
-from swarmlab.manager.task_states import has_stopped, is_live
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory, slot_key
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A report counts for so many intervals: the next one may wait for a heartbeat.
 _VALID_INTERVALS = 2

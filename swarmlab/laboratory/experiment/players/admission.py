@@ -9,12 +9,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EPOCH
-from swarmlab.experiment.repacking import empty_view, find_unplaceable
-from swarmlab.manager.scheduler.columns.demand import to_group
-from swarmlab.plugin import Host
-from swarmlab.traces import Trace
-from swarmlab.traces.trace import (
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.repacking import empty_view, find_unplaceable
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.trace import (
     STACK_SERVICES,
     UNIT_ADVICE,
     TaskKind,
@@ -23,7 +21,9 @@ from swarmlab.traces.trace import (
     job_bounds,
     join_names,
 )
-from swarmlab.traces.usage_curves import NO_CURVE
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE
+from swarmlab.plugin import Host
+from swarmlab.scheduling.scheduler.columns.demand import to_group
 
 
 class RejectedTasks(NamedTuple):

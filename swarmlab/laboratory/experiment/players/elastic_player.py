@@ -5,9 +5,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.experiment.players.elastic_work import ElasticJobs, ElasticProgress
-from swarmlab.experiment.players.trace_player import TracePlayer
-from swarmlab.manager.job_labels import NEXT_SIZE, NOT_PREEMPTED
+from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs, ElasticProgress
+from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
+from swarmlab.scheduling.facts.job_labels import NEXT_SIZE, NOT_PREEMPTED
 
 
 class ElasticTracePlayer(TracePlayer):

@@ -9,15 +9,15 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.players.elastic_work import ElasticJobs, ElasticProgress
-from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer
-from swarmlab.experiment.players.trace_objects import task_spec
-from swarmlab.manager.scheduler.columns.demand import to_group
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs, ElasticProgress
+from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer
+from swarmlab.laboratory.experiment.players.trace_objects import task_spec
+from swarmlab.laboratory.traces.transforms import scale_resources
 from swarmlab.plugin import Placement
-from swarmlab.plugin.hosting.job_placer import JobState, TaskDemand, Units, check_resize, with_size
-from swarmlab.plugin.hosting.pool import PoolLoop, TurnFunction
-from swarmlab.traces.transforms import scale_resources
+from swarmlab.plugin.hosting.queues.job_placer import JobState, TaskDemand, Units, check_resize, with_size
+from swarmlab.plugin.hosting.queues.pool import PoolLoop, TurnFunction
+from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class ElasticPoolLoop(PoolLoop):

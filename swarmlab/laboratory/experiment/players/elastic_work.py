@@ -7,18 +7,18 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EPOCH
-from swarmlab.experiment.players.trace_objects import job_labels, task_spec, to_placed_job
-from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.repacking import empty_view
-from swarmlab.experiment.size_history import SizeHistory
-from swarmlab.manager.scheduler.columns.demand import to_group
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.players.trace_objects import job_labels, task_spec, to_placed_job
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.experiment.repacking import empty_view
+from swarmlab.laboratory.experiment.size_history import SizeHistory
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.trace import LONGEST, with_columns
 from swarmlab.plugin import Host, JobNode
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_sizes import SizeLimits, SizeModel
-from swarmlab.traces import Trace
-from swarmlab.traces.jobs import MOST_TASKS
-from swarmlab.traces.trace import LONGEST, with_columns
+from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits, SizeModel
+from swarmlab.scheduling.scheduler.columns.demand import to_group
 
 
 class ElasticJobs(SizeModel):

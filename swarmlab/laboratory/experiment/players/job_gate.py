@@ -17,8 +17,8 @@ from heapq import heappop, heappush
 from typing import Literal, NamedTuple
 
 from swarmlab.api.job_details import JobDependency
-from swarmlab.traces import TraceJob
-from swarmlab.traces.dependencies import index_names, names_of
+from swarmlab.laboratory.traces import TraceJob
+from swarmlab.laboratory.traces.dependencies import index_names, names_of
 
 
 def needs_gate(jobs: Sequence[TraceJob]) -> bool:

@@ -8,13 +8,13 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS
-from swarmlab.experiment.players.job_gate import GateChanges, JobGate
-from swarmlab.experiment.players.trace_objects import job_labels
-from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.plugin.hosting.job_placer import JobState
-from swarmlab.plugin.hosting.job_sizes import SizeLimits
-from swarmlab.traces import Trace
-from swarmlab.traces.trace import amounts, job_bounds
+from swarmlab.laboratory.experiment.players.job_gate import GateChanges, JobGate
+from swarmlab.laboratory.experiment.players.trace_objects import job_labels
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.trace import amounts, job_bounds
+from swarmlab.plugin.hosting.queues.job_placer import JobState
+from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits
 
 
 def needs_submitter(trace: Trace) -> bool:

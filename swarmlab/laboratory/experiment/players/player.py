@@ -9,21 +9,21 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component import Component, Effect, Event, Propose, TimerFired
-from swarmlab.experiment.move_settings import can_move
-from swarmlab.experiment.players.elastic_player import ElasticTracePlayer
-from swarmlab.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
-from swarmlab.experiment.players.elastic_work import ElasticJobs
-from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
-from swarmlab.experiment.players.trace_player import TracePlayer
-from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.power.machine_labels import needs_meter
-from swarmlab.experiment.run_metrics import RunMetrics
-from swarmlab.experiment.runs import Run
-from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings
-from swarmlab.manager.virtual_cluster import Recorder, found_virtual_cluster
+from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
+from swarmlab.control_plane.virtual.virtual_cluster import Recorder, found_virtual_cluster
+from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.laboratory.experiment.move_settings import can_move
+from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePlayer
+from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
+from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
+from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
+from swarmlab.laboratory.experiment.run_metrics import RunMetrics
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.traces import Trace
 from swarmlab.plugin import Host
-from swarmlab.traces import Trace
 
 #: Called with the cluster and the duration of the run before it begins.
 RunObserver = Callable[[CommittingCluster, api.Duration], None]
@@ -106,8 +106,8 @@ def create_player(
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)
     if has_meter:  # Most runs can save these imports.
-        from swarmlab.experiment.power.power_controller import PowerController
-        from swarmlab.experiment.power.power_meter import PowerMeter
+        from swarmlab.laboratory.experiment.power.power_controller import PowerController
+        from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 
         power = PowerMeter(cluster, run.warmup)
         metrics.read_power = power.read
@@ -127,7 +127,7 @@ def create_player(
         run.checkpoint,
     )
     if trace.usage:
-        from swarmlab.experiment.usage_meter import UsageMeter
+        from swarmlab.laboratory.experiment.usage_meter import UsageMeter
 
         usage = UsageMeter(trace, cluster, player, run.warmup)
         metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series

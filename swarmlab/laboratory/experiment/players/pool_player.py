@@ -15,24 +15,24 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.component.virtual_time import EPOCH, EventQueue
-from swarmlab.experiment.players import trace_player
-from swarmlab.experiment.players.job_gate import needs_gate
-from swarmlab.experiment.players.trace_objects import pending_task
-from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.run_metrics import PoolLoad, RunMetrics
-from swarmlab.experiment.runs import Run
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.virtual_cluster import Recorder
+from swarmlab.control_plane.virtual.virtual_cluster import Recorder
+from swarmlab.framework.component.virtual_time import EPOCH, EventQueue
+from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.laboratory.experiment.players import trace_player
+from swarmlab.laboratory.experiment.players.job_gate import needs_gate
+from swarmlab.laboratory.experiment.players.trace_objects import pending_task
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.experiment.run_metrics import PoolLoad, RunMetrics
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
-from swarmlab.plugin.hosting.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
+from swarmlab.plugin.hosting.queues.job_placer import GPU, JobState, Units
+from swarmlab.plugin.hosting.queues.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.plugin.hosting.shortcuts import queue_needs_room
-from swarmlab.store import EMPTY, Snapshot, apply
-from swarmlab.traces import ENDLESS, Trace
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Shipped strategies that place each task for which the only node has room.
 POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "random", "spread")

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.players.trace_objects import service_spec
-from swarmlab.manager.controlapi import create_service, scale_service
-from swarmlab.manager.task_states import age_key, is_live
-from swarmlab.manager.virtual_cluster import VirtualCluster
-from swarmlab.traces import ENDLESS, Trace
+from swarmlab.control_plane.manager.controlapi import create_service, scale_service
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.laboratory.experiment.players.trace_objects import service_spec
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.scheduling.facts.task_states import age_key, is_live
 
 
 class ReplicaPlayer:

@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
+from swarmlab.framework.store import Snapshot
+from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
+from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.trace import is_global
 from swarmlab.plugin import JobNode, PlacedJob
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
-from swarmlab.store import Snapshot
-from swarmlab.traces import TaskKind, TraceJob, TraceMachine
-from swarmlab.traces.machines import USUAL_LABELS
-from swarmlab.traces.trace import is_global
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
 
 _PENDING = api.TaskStatus(state=api.TaskState.PENDING)
 

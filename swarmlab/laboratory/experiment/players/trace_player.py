@@ -11,20 +11,20 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
-from swarmlab.component.virtual_time import ScheduledEvent
-from swarmlab.experiment.players.job_submitter import JobSubmitter, needs_submitter
-from swarmlab.experiment.players.replica_player import ReplicaPlayer
-from swarmlab.experiment.players.trace_objects import pending_task, placed_job
-from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.run_metrics import FAILED
-from swarmlab.experiment.runs import EndlessPreemption
-from swarmlab.manager.job_labels import PREEMPTED
-from swarmlab.manager.simulation import ObservedCluster
-from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER, VirtualCluster
+from swarmlab.framework.component.virtual_time import ScheduledEvent
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
+from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
+from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.experiment.run_metrics import FAILED
+from swarmlab.laboratory.experiment.runs import EndlessPreemption
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
+from swarmlab.laboratory.traces.trace import NO_JOB, is_service
 from swarmlab.plugin import Host
-from swarmlab.store import Committed
-from swarmlab.traces import ENDLESS, MachineEvent, Trace
-from swarmlab.traces.trace import NO_JOB, is_service
+from swarmlab.scheduling.facts.job_labels import PREEMPTED
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING

@@ -6,9 +6,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes
-from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.trace import NO_JOB, check_time_limit
+from swarmlab.laboratory.experiment.job_metrics import NOT_STARTED, TaskTimes
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.trace import NO_JOB, check_time_limit
 
 
 class WorkProgress:

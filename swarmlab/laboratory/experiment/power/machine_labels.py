@@ -4,8 +4,8 @@ import math
 from collections.abc import Mapping, Sequence
 
 from swarmlab import api
+from swarmlab.laboratory.traces import Trace, TraceMachine
 from swarmlab.plugin import Host
-from swarmlab.traces import Trace, TraceMachine
 
 BOOT_TIME, PRICE = "boot_time", "price"
 _WATTS = ("idle_watts", "off_watts")

@@ -15,18 +15,18 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component.virtual_time import ScheduledEvent
-from swarmlab.experiment.power.machine_labels import boot_time_of
-from swarmlab.experiment.power.power_meter import occupancy_change
-from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
-from swarmlab.manager.scheduler.filters import CONSTRAINTS, READY, RESOURCES
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster, power_state
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.framework.component.virtual_time import ScheduledEvent
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
+from swarmlab.laboratory.experiment.power.power_meter import occupancy_change
 from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan, read_only
-from swarmlab.plugin.hosting.job_placer import JobAttempts, StartAttempt
-from swarmlab.store import Committed, Snapshot
+from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, StartAttempt
+from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.filters import CONSTRAINTS, READY, RESOURCES
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
 #: prolong the run. If each came less than a millisecond after the last, the run fails.

@@ -5,12 +5,12 @@ from collections import Counter
 from collections.abc import Callable
 
 from swarmlab import api
-from swarmlab.experiment.power.machine_labels import PRICE
-from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
-from swarmlab.manager.scheduler.queue.node_units import to_units
-from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster, power_state
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.power.machine_labels import PRICE
 from swarmlab.plugin import WHOLE, NodePeriod
-from swarmlab.store import Committed
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
+from swarmlab.scheduling.scheduler.queue.node_units import to_units
 
 
 class PowerMeter:

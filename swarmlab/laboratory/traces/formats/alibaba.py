@@ -15,15 +15,23 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.log_times import note_unscheduled
-from swarmlab.traces.machines import MachineRecord, machines_over_time
-from swarmlab.traces.tables import TextTable, has_columns, is_table, read_table
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, TaskKind, Trace, build_trace, deduplicate_names, factorize, machine_trace
-from swarmlab.traces.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.log_times import note_unscheduled
+from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.tables import TextTable, has_columns, is_table, read_table
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import (
+    ENDLESS,
+    TaskKind,
+    Trace,
+    build_trace,
+    deduplicate_names,
+    factorize,
+    machine_trace,
+)
+from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 #: Assumed memory of the largest machine of 2018, which the trace does not contain.
 MEMORY = 512 << 30

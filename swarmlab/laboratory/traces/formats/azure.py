@@ -13,10 +13,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.distributions import PortableRandom
-from swarmlab.traces.formats.detection import TraceReader, table_hint
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
+from swarmlab.laboratory.traces.distributions import PortableRandom
+from swarmlab.laboratory.traces.formats.detection import TraceReader, table_hint
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
 
 #: Files with the flavors and the bins of lifetimes.
 MAPS = ("flav_map.txt", "v1.interval_map.txt")

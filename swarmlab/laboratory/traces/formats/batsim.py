@@ -9,15 +9,15 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.traces.cells import is_endless
-from swarmlab.traces.column_names import TASK_NAMES, TableSettings
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.jobs import NODES, PROCESSORS
-from swarmlab.traces.machines import name_machines
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import SkippedRows, Trace
+from swarmlab.laboratory.traces.cells import is_endless
+from swarmlab.laboratory.traces.column_names import TASK_NAMES, TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.jobs import NODES, PROCESSORS
+from swarmlab.laboratory.traces.machines import name_machines
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace
 
 #: The keys may have any order, and each part may be longer than the text that detection reads.
 _START = re.compile(

@@ -11,18 +11,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
-from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
-from swarmlab.traces.csv_cells import write_csv_rows
-from swarmlab.traces.detail_columns import DETAIL_COLUMNS, detail_cells
-from swarmlab.traces.elastic_jobs import SIZE_COLUMNS
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.formats.usage_format import to_usage_rows, with_usage_beside
-from swarmlab.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
-from swarmlab.traces.tables import TextTable, has_columns, read_table
-from swarmlab.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
-from swarmlab.traces.text_files import find_file, read_text
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
+from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, detail_cells
+from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.formats.usage_format import to_usage_rows, with_usage_beside
+from swarmlab.laboratory.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
+from swarmlab.laboratory.traces.tables import TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
+from swarmlab.laboratory.traces.text_files import find_file, read_text
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
     MachineEvent,
@@ -33,7 +33,7 @@ from swarmlab.traces.trace import (
     machine_trace,
     with_doubt,
 )
-from swarmlab.traces.usage.samples import USAGE_COLUMNS
+from swarmlab.laboratory.traces.usage.samples import USAGE_COLUMNS
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")

@@ -10,11 +10,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.traces.column_names import TableSettings, parse_settings
-from swarmlab.traces.distributions import PortableRandom
-from swarmlab.traces.log_times import LATEST_START
-from swarmlab.traces.text_files import find_dumped_pods, plain_name, read_text
-from swarmlab.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
+from swarmlab.laboratory.traces.column_names import TableSettings, parse_settings
+from swarmlab.laboratory.traces.distributions import PortableRandom
+from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name, read_text
+from swarmlab.laboratory.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
 FORMATS = {
@@ -140,7 +140,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
 
 def _formats_of(start: str) -> list[str]:
     """Return the formats of a file that begins with this text."""
-    from swarmlab.traces.documents import is_stack
+    from swarmlab.laboratory.traces.documents import is_stack
 
     if is_stack(start):
         return [STACK]

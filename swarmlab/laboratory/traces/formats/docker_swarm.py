@@ -17,11 +17,17 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.docker_json import TaskReader, node_from_json, service_from_json
-from swarmlab.traces.cluster_objects import service_rules, suits_node, task_kind, trace_machine, unusual_attributes
-from swarmlab.traces.documents import ObjectFilter, read_documents
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
+from swarmlab.formats.docker_json import TaskReader, node_from_json, service_from_json
+from swarmlab.laboratory.traces.cluster_objects import (
+    service_rules,
+    suits_node,
+    task_kind,
+    trace_machine,
+    unusual_attributes,
+)
+from swarmlab.laboratory.traces.documents import ObjectFilter, read_documents
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
 
 NODES, SERVICES = "docker node inspect $(docker node ls -q)", "docker service inspect $(docker service ls -q)"
 

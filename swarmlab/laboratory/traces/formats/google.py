@@ -18,11 +18,19 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.traces.machines import MachineRecord, machines_over_time
-from swarmlab.traces.tables import TextTable, first_row, has_columns, read_table
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names, factorize
+from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
+from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.tables import TextTable, first_row, has_columns, read_table
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import (
+    ENDLESS,
+    SkippedRows,
+    TaskKind,
+    Trace,
+    build_trace,
+    deduplicate_names,
+    factorize,
+)
 
 #: Assumed size of the largest machine. The published tables have only shares of it.
 LARGEST = api.Resources(64 * 10**9, 256 << 30)

@@ -14,14 +14,14 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.traces.cells import parse_instant
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.jobs import NODES
-from swarmlab.traces.tables import TextTable, first_row, read_table
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine, machine_trace
+from swarmlab.laboratory.traces.cells import parse_instant
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.jobs import NODES
+from swarmlab.laboratory.traces.tables import TextTable, first_row, read_table
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine, machine_trace
 
 TASKS = (
     *("job_name", "task_name", "inst_num", "status", "start_time", "end_time", "plan_cpu", "plan_mem", "plan_gpu"),

@@ -13,11 +13,11 @@ from msgspec import Meta, field
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
-from swarmlab.docker_json.specs import service_spec_from_json, service_spec_to_json
-from swarmlab.traces.dependencies import check_cycles
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import (
+from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
+from swarmlab.laboratory.traces.dependencies import check_cycles
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
     NO_JOB,
@@ -28,7 +28,7 @@ from swarmlab.traces.trace import (
     TraceMachine,
     build_trace,
 )
-from swarmlab.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
 
 VERSION = 1
 #: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.

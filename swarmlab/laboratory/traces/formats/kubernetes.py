@@ -13,12 +13,13 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_quantity
-from swarmlab.kubernetes.pod_terms import DAEMON_NODE, NAMESPACE_TERMS, daemon_node, pinned_rules, to_pod_rules
-from swarmlab.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
-from swarmlab.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
-from swarmlab.kubernetes.store_labels import NODE_BOUND
-from swarmlab.kubernetes.workloads import (
+from swarmlab.control_plane.manager.controlapi.services import find_invalid_labels
+from swarmlab.formats.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_quantity
+from swarmlab.formats.kubernetes.pod_terms import DAEMON_NODE, NAMESPACE_TERMS, daemon_node, pinned_rules, to_pod_rules
+from swarmlab.formats.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
+from swarmlab.formats.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
+from swarmlab.formats.kubernetes.workloads import (
     IMAGE,
     IMAGES,
     SPREAD,
@@ -29,12 +30,10 @@ from swarmlab.kubernetes.workloads import (
     to_service_spec,
     workload_key,
 )
-from swarmlab.manager.controlapi.services import find_invalid_labels
-from swarmlab.manager.scheduler.columns.demand import reservations
-from swarmlab.traces.documents import is_kubernetes, read_documents
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.formats.kubernetes_files import KubernetesObjects, read_objects
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.documents import is_kubernetes, read_documents
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, read_objects
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     SkippedRows,
     TaskKind,
@@ -44,6 +43,7 @@ from swarmlab.traces.trace import (
     deduplicate_names,
     factorize,
 )
+from swarmlab.scheduling.scheduler.columns.demand import reservations
 
 #: Controllers whose pods are replicas of one service.
 REPLICATED = ("ReplicaSet", "StatefulSet", "ReplicationController", "DaemonSet")

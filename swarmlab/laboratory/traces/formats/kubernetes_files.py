@@ -8,11 +8,11 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from swarmlab import api
-from swarmlab.kubernetes.decoding import without_nulls
-from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
-from swarmlab.kubernetes.pod_terms import SPEC_FIELDS
-from swarmlab.traces.documents import ObjectFilter
-from swarmlab.traces.trace import SkippedRows
+from swarmlab.formats.kubernetes.decoding import without_nulls
+from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
+from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
+from swarmlab.laboratory.traces.documents import ObjectFilter
+from swarmlab.laboratory.traces.trace import SkippedRows
 
 _Object = TypeVar("_Object")
 

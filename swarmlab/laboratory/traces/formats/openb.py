@@ -13,11 +13,11 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
-from swarmlab.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.traces.log_times import note_unscheduled
-from swarmlab.traces.tables import TextTable, has_columns, read_table
-from swarmlab.traces.text_files import find_file, read_text
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
+from swarmlab.laboratory.traces.log_times import note_unscheduled
+from swarmlab.laboratory.traces.tables import TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.text_files import find_file, read_text
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     BadRow,
     SkippedRows,
@@ -28,7 +28,7 @@ from swarmlab.traces.trace import (
     factorize,
     machine_trace,
 )
-from swarmlab.traces.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 MACHINE_COLUMNS = ("sn", "cpu_milli", "memory_mib", "gpu", "model")
 TASK_COLUMNS = ("name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")

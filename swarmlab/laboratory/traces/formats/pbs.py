@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.job_columns import REQUEUED
-from swarmlab.traces.jobs import NODES
-from swarmlab.traces.tables import TextTable, is_in_share
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.text_files import plain_name, read_text
-from swarmlab.traces.trace import SkippedRows, Trace
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.job_columns import REQUEUED
+from swarmlab.laboratory.traces.jobs import NODES
+from swarmlab.laboratory.traces.tables import TextTable, is_in_share
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.text_files import plain_name, read_text
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace
 
 _RECORD = re.compile(r"^([0-9]{2}/[0-9]{2}/[0-9]{4} [0-9:]{8})(?:\.[0-9]+)?;([A-Za-z]);([^;\n]*);(.*)", re.MULTILINE)
 _ATTRIBUTE = re.compile(r"""(?<!\S)([\w.-]+)=("[^"]*"|'[^']*'|\S*)""")

@@ -10,11 +10,19 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, MOVABLE, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
-from swarmlab.traces.usage.owners import to_valid_name
-from swarmlab.traces.usage_curves import UNCHANGED, build_curves
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import (
+    ENDLESS,
+    MOVABLE,
+    SkippedRows,
+    TaskKind,
+    Trace,
+    build_trace,
+    deduplicate_names,
+)
+from swarmlab.laboratory.traces.usage.owners import to_valid_name
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED, build_curves
 
 STEP = 5 * api.MINUTE
 _PERCENT = 10**7

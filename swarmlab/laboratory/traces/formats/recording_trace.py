@@ -17,18 +17,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.recording.frames import AnyFrame, Gap, RecordingEnd
+from swarmlab.control_plane.recording.history import HistoryStep, RecordedHistory, SlotPosition, slot_position
 from swarmlab.edges.disk.recording import frames_of
-from swarmlab.kubernetes.pod_terms import pinned_rules
-from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
-from swarmlab.kubernetes.store_labels import NODE_BOUND, is_kubernetes
-from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd
-from swarmlab.manager.recording.history import HistoryStep, RecordedHistory, SlotPosition, slot_position
-from swarmlab.plugin.hosting.usage_history import slot_key
-from swarmlab.store import Snapshot
-from swarmlab.traces.cluster_objects import NodeLabels, task_kind, trace_machine
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.machines import MachineRecord, machines_over_time
-from swarmlab.traces.trace import (
+from swarmlab.formats.kubernetes.pod_terms import pinned_rules
+from swarmlab.formats.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_kubernetes
+from swarmlab.framework.store import Snapshot
+from swarmlab.laboratory.traces.cluster_objects import NodeLabels, task_kind, trace_machine
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     SkippedRows,
     TaskKind,
@@ -37,7 +36,8 @@ from swarmlab.traces.trace import (
     build_trace,
     deduplicate_names,
 )
-from swarmlab.traces.usage_curves import NO_CURVE, build_curves
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, build_curves
+from swarmlab.plugin.hosting.usage_history import slot_key
 
 
 class _RecordedTask(Struct):

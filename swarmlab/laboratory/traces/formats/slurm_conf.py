@@ -9,11 +9,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.formats.slurm_conf_keys import SCHEDULING, list_unknown_keys
-from swarmlab.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
-from swarmlab.traces.machines import MAX_MACHINES, SLURM_SITE
-from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine, join_names, machine_trace
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.formats.slurm_conf_keys import SCHEDULING, list_unknown_keys
+from swarmlab.laboratory.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
+from swarmlab.laboratory.traces.machines import MAX_MACHINES, SLURM_SITE
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine, join_names, machine_trace
 
 #: Labels with lists that commas separate.
 PARTITIONS, FEATURES, GPU_KINDS = "slurm.partitions", "slurm.features", "model"

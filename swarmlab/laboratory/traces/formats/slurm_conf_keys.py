@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 
-from swarmlab.traces.formats.slurm_conf_text import OBJECTS, ConfRecord
+from swarmlab.laboratory.traces.formats.slurm_conf_text import OBJECTS, ConfRecord
 
 
 def _to_keys(names: str) -> frozenset[str]:

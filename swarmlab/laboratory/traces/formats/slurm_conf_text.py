@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.traces.machines import MAX_MACHINES
-from swarmlab.traces.text_files import read_text
+from swarmlab.laboratory.traces.machines import MAX_MACHINES
+from swarmlab.laboratory.traces.text_files import read_text
 
 #: A blank may stand on both sides of "=", and a value may be empty.
 _PAIR = re.compile(r'(?<!\S)([A-Za-z][\w/\[\]]*)\s*=(?:\s+(?![A-Za-z]\w*=))?("[^"]*"|\S*)')

@@ -9,19 +9,19 @@ import yaml
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.compose.docker_form import IMAGE_LABEL
-from swarmlab.compose.service import NETWORKS_LABEL
-from swarmlab.compose.stack_file import Stack, load_document, parse_stack, stack_name
-from swarmlab.compose.yaml_document import Section
-from swarmlab.manager.rebalancer.rules import NODE_NETWORKS
-from swarmlab.notation.errors import CommandError
+from swarmlab.formats.compose.docker_form import IMAGE_LABEL
+from swarmlab.formats.compose.service import NETWORKS_LABEL
+from swarmlab.formats.compose.stack_file import Stack, load_document, parse_stack, stack_name
+from swarmlab.formats.compose.yaml_document import Section
+from swarmlab.formats.notation.errors import CommandError
+from swarmlab.laboratory.traces.cluster_objects import service_rules, task_kind
+from swarmlab.laboratory.traces.documents import is_stack
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
+from swarmlab.scheduling.rebalancer.guards.rules import NODE_NETWORKS
 from swarmlab.settings import REFUSED_KEYS
-from swarmlab.traces.cluster_objects import service_rules, task_kind
-from swarmlab.traces.documents import is_stack
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 
 #: Keys of a service that no decision depends on. They may need files and variables that only a deployment has.
 _UNUSED_KEYS = {

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from itertools import compress
 
-from swarmlab.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables import TextTable
 
 _SHORT = {"d": "dependency", "a": "array", "p": "partition", "C": "constraint", "G": "gpus"}
 _SHORT |= {"w": "nodelist", "F": "nodefile", "x": "exclude", "L": "licenses", "n": "ntasks", "N": "nodes"}

@@ -14,14 +14,14 @@ from itertools import compress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.jobs import NODES, PROCESSORS, WHOLE, JobSplit
-from swarmlab.traces.machines import name_machines
-from swarmlab.traces.tables import CHUNK, TextTable, read_table
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.jobs import NODES, PROCESSORS, WHOLE, JobSplit
+from swarmlab.laboratory.traces.machines import name_machines
+from swarmlab.laboratory.traces.tables import CHUNK, TextTable, read_table
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine
 
 COLUMNS = (
     *("job", "submitted", "waited", "ran", "processors", "cpu_time", "memory_used", "processors_requested"),

@@ -5,16 +5,16 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
-from swarmlab.traces.formats.detection import MOST_FILES, START, TraceReader
-from swarmlab.traces.tables import first_row, has_columns
-from swarmlab.traces.text_files import plain_name, read_text
-from swarmlab.traces.trace import Trace, with_doubt, with_note
-from swarmlab.traces.usage.assignment import with_samples
-from swarmlab.traces.usage.owners import tasks_by_name
-from swarmlab.traces.usage.samples import USAGE_NAMES, UsageSamples, has_usage_columns, read_samples
-from swarmlab.traces.usage.series import is_bitbrains, is_prometheus
-from swarmlab.traces.usage_curves import UNCHANGED
+from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
+from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
+from swarmlab.laboratory.traces.tables import first_row, has_columns
+from swarmlab.laboratory.traces.text_files import plain_name, read_text
+from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
+from swarmlab.laboratory.traces.usage.assignment import with_samples
+from swarmlab.laboratory.traces.usage.owners import tasks_by_name
+from swarmlab.laboratory.traces.usage.samples import USAGE_NAMES, UsageSamples, has_usage_columns, read_samples
+from swarmlab.laboratory.traces.usage.series import is_bitbrains, is_prometheus
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
 _TABLES = (".csv", ".tsv", ".txt", ".log", ".json", ".jsonl", ".ndjson")
 #: Headers that a table of machines, which also has names, CPUs and memory, does not have.

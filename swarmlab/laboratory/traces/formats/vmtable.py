@@ -8,11 +8,11 @@ Huawei: a row for each creation (type 0) and deletion (type 1), in the order of 
 import re
 from pathlib import Path
 
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.traces.tables import has_columns, is_table, read_table
-from swarmlab.traces.task_table import read_tasks
-from swarmlab.traces.trace import Trace
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
+from swarmlab.laboratory.traces.tables import has_columns, is_table, read_table
+from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.trace import Trace
 
 COLUMNS = (
     *("vmid", "subscriptionid", "deploymentid", "vmcreated", "vmdeleted", "maxcpu", "avgcpu", "p95maxcpu"),

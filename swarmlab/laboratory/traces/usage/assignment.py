@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY
-from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.log_times import LATEST_START
-from swarmlab.traces.trace import (
+from swarmlab.laboratory.traces.cells import EMPTY
+from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     MOST_LOST,
     MOVABLE,
@@ -29,12 +29,12 @@ from swarmlab.traces.trace import (
     merge_reports,
     with_columns,
 )
-from swarmlab.traces.usage.checks import check_times
-from swarmlab.traces.usage.coverage import UsageCoverage
-from swarmlab.traces.usage.owners import SeriesOwner, derive_owner, find_owners, tasks_by_name, to_valid_name
-from swarmlab.traces.usage.samples import SeriesName, UsageSamples
-from swarmlab.traces.usage.series import VALUE
-from swarmlab.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
+from swarmlab.laboratory.traces.usage.checks import check_times
+from swarmlab.laboratory.traces.usage.coverage import UsageCoverage
+from swarmlab.laboratory.traces.usage.owners import SeriesOwner, derive_owner, find_owners, tasks_by_name, to_valid_name
+from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples
+from swarmlab.laboratory.traces.usage.series import VALUE
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
 
 #: A container has stopped if so many of its samples are missing while the collector runs.
 _MISSED_SAMPLES = 3

@@ -3,9 +3,9 @@
 import numpy as np
 
 from swarmlab import api
-from swarmlab.traces.log_times import LATEST_START
-from swarmlab.traces.trace import ENDLESS, LONGEST, MOST_LOST, UNIT_ADVICE, SkippedRows, Trace
-from swarmlab.traces.usage_curves import NO_CURVE
+from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MOST_LOST, UNIT_ADVICE, SkippedRows, Trace
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 
 #: A study may shrink the machines below the demand of a task. From this factor on, a wrong unit is more likely.
 _MOST_EXCESS = 10

@@ -8,10 +8,10 @@ from itertools import compress
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.traces.trace import MOST_LOST, STACK_SERVICES, SkippedRows, Trace, join_names
-from swarmlab.traces.usage.owners import SeriesOwner
-from swarmlab.traces.usage.samples import SeriesName, UsageSamples
-from swarmlab.traces.usage_curves import UNCHANGED
+from swarmlab.laboratory.traces.trace import MOST_LOST, STACK_SERVICES, SkippedRows, Trace, join_names
+from swarmlab.laboratory.traces.usage.owners import SeriesOwner
+from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
 _RESOURCES = "CPU", "memory"
 

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.traces.trace import STACK_SERVICES, Trace
-from swarmlab.traces.usage.command_log import RANDOM_LETTER
-from swarmlab.traces.usage.samples import SeriesName
+from swarmlab.laboratory.traces.trace import STACK_SERVICES, Trace
+from swarmlab.laboratory.traces.usage.command_log import RANDOM_LETTER
+from swarmlab.laboratory.traces.usage.samples import SeriesName
 
 #: Names of replicas, as (service, replica): a task of a swarm, a pod of a Deployment, a container of Compose or a pod
 #: of a StatefulSet, and a pod of a DaemonSet or Job.

@@ -12,14 +12,22 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
-from swarmlab.traces.cells import EMPTY, LEAST_BYTES, CellError, parse_cpu, parse_instant, parse_size, parse_time
-from swarmlab.traces.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
-from swarmlab.traces.tables import START, TextTable, has_columns, read_table
-from swarmlab.traces.task_table import TIME_WANTED
-from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import factorize
-from swarmlab.traces.usage.command_log import CommandLog
-from swarmlab.traces.usage.series import (
+from swarmlab.laboratory.traces.cells import (
+    EMPTY,
+    LEAST_BYTES,
+    CellError,
+    parse_cpu,
+    parse_instant,
+    parse_size,
+    parse_time,
+)
+from swarmlab.laboratory.traces.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_table import TIME_WANTED
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import factorize
+from swarmlab.laboratory.traces.usage.command_log import CommandLog
+from swarmlab.laboratory.traces.usage.series import (
     INSTANCE,
     VALUE,
     convert_bitbrains,
@@ -28,7 +36,7 @@ from swarmlab.traces.usage.series import (
     read_prometheus,
     stack_columns,
 )
-from swarmlab.traces.usage_curves import UNCHANGED
+from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
 USAGE_COLUMNS = ("at", "service", "task", "cpus", "memory")
 #: {column: other usual names}

@@ -9,11 +9,11 @@ from typing import NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, LEAST_BYTES
-from swarmlab.traces.column_names import TableSettings, squeeze
-from swarmlab.traces.tables import TextTable
-from swarmlab.traces.text_files import plain_name
-from swarmlab.traces.trace import SkippedRows
+from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES
+from swarmlab.laboratory.traces.column_names import TableSettings, squeeze
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.text_files import plain_name
+from swarmlab.laboratory.traces.trace import SkippedRows
 
 #: Stands for the numbers of all series in a setting: `cpus=value:%`.
 VALUE = "value"

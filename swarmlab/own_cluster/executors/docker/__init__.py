@@ -7,7 +7,7 @@ Gives: exit codes, output, host ports, and the engine's description of its machi
 Never: touches a container without the label of its node; shows a secret to `docker inspect` or a log.
 """
 
-from swarmlab.executors.docker.controller import ContainerEngine
-from swarmlab.executors.docker.executor import DockerExecutor, containers, remove_containers
+from swarmlab.own_cluster.executors.docker.controller import ContainerEngine
+from swarmlab.own_cluster.executors.docker.executor import DockerExecutor, containers, remove_containers
 
 __all__ = ["ContainerEngine", "DockerExecutor", "containers", "remove_containers"]

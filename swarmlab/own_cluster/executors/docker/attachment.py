@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions, RuntimeStatus, TaskLogLine
+from swarmlab.control_plane.agent.exec import LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.edges.docker import EngineApiError
-from swarmlab.executors.docker.controller import ContainerContext
-from swarmlab.executors.docker.networks import container_addresses, engine_name
-from swarmlab.overlay.state import pool_of
+from swarmlab.own_cluster.executors.docker.controller import ContainerContext
+from swarmlab.own_cluster.executors.docker.networks import container_addresses, engine_name
+from swarmlab.own_cluster.overlay.state import pool_of
 
 _log = logging.getLogger(__name__)
 

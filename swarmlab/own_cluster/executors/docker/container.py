@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.objects import task_name
-from swarmlab.docker_json import to_json
-from swarmlab.executors.container_spec import container_of, resource_environment
-from swarmlab.executors.docker.engine_events import TASK_LABEL
-from swarmlab.executors.docker.networks import CLUSTER_LABEL, container_networks, overlay_dns, overlays_of
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.task_files import TaskFile, unix_mode
-from swarmlab.executors.task_ports import free_port
-from swarmlab.executors.template import Tree, expand
+from swarmlab.formats.docker_json import to_json
+from swarmlab.own_cluster.executors.container_spec import container_of, resource_environment
+from swarmlab.own_cluster.executors.docker.engine_events import TASK_LABEL
+from swarmlab.own_cluster.executors.docker.networks import CLUSTER_LABEL, container_networks, overlay_dns, overlays_of
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.task_files import TaskFile, unix_mode
+from swarmlab.own_cluster.executors.task_ports import free_port
+from swarmlab.own_cluster.executors.template import Tree, expand
 from swarmlab.settings import SERVICE_SETTINGS
 
 NODE_LABEL = "swarmlab.node"

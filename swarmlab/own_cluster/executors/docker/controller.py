@@ -11,27 +11,27 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.api.objects import task_name
-from swarmlab.docker_json import parse_time
-from swarmlab.docker_json.tasks import image_facts_from_json
+from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.edges.docker.address import EngineAddress
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
-from swarmlab.executors.container_spec import container_of, format_probe_failure
-from swarmlab.executors.docker.container import container_config, direct_addresses, port_status
-from swarmlab.executors.docker.engine_events import TASK_LABEL, EngineEvents
-from swarmlab.executors.docker.image_puller import ImagePuller, pull_policy
-from swarmlab.executors.docker.networks import (
+from swarmlab.formats.docker_json import parse_time
+from swarmlab.formats.docker_json.tasks import image_facts_from_json
+from swarmlab.own_cluster.executors.container_spec import container_of, format_probe_failure
+from swarmlab.own_cluster.executors.docker.container import container_config, direct_addresses, port_status
+from swarmlab.own_cluster.executors.docker.engine_events import TASK_LABEL, EngineEvents
+from swarmlab.own_cluster.executors.docker.image_puller import ImagePuller, pull_policy
+from swarmlab.own_cluster.executors.docker.networks import (
     EngineNetworks,
     TaskOverlays,
     container_addresses,
     container_networks,
     overlays_of,
 )
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.task_files import FILES_VARIABLE, TaskFiles, task_files
-from swarmlab.executors.template import context
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.task_files import FILES_VARIABLE, TaskFiles, task_files
+from swarmlab.own_cluster.executors.template import context
 
 _log = logging.getLogger(__name__)
 

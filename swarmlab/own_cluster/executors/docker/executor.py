@@ -8,25 +8,25 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import AddressesFound, Controller, Dependencies, EngineChanged
 from swarmlab.api.images import PULL_VARIABLE
-from swarmlab.docker_json import description_from_info
+from swarmlab.control_plane.agent.exec import AddressesFound, Controller, Dependencies, EngineChanged
 from swarmlab.edges.docker import EngineApiError
-from swarmlab.executors.container_spec import container_of
-from swarmlab.executors.docker.attachment import AttachmentController
-from swarmlab.executors.docker.container import NODE_LABEL
-from swarmlab.executors.docker.controller import ContainerContext, ContainerEngine, DockerController
-from swarmlab.executors.docker.engine_events import TASK_LABEL
-from swarmlab.executors.docker.image_puller import ImagePuller, pull_policy
-from swarmlab.executors.docker.networks import (
+from swarmlab.formats.docker_json import description_from_info
+from swarmlab.own_cluster.executors.container_spec import container_of
+from swarmlab.own_cluster.executors.docker.attachment import AttachmentController
+from swarmlab.own_cluster.executors.docker.container import NODE_LABEL
+from swarmlab.own_cluster.executors.docker.controller import ContainerContext, ContainerEngine, DockerController
+from swarmlab.own_cluster.executors.docker.engine_events import TASK_LABEL
+from swarmlab.own_cluster.executors.docker.image_puller import ImagePuller, pull_policy
+from swarmlab.own_cluster.executors.docker.networks import (
     CLUSTER_LABEL,
     NETWORK_MODES,
     TaskOverlays,
     container_networks,
     machine_driver,
 )
-from swarmlab.executors.node_facts import NodeFacts, declared_resources
-from swarmlab.executors.task_files import TaskFiles, private_directory
+from swarmlab.own_cluster.executors.node_facts import NodeFacts, declared_resources
+from swarmlab.own_cluster.executors.task_files import TaskFiles, private_directory
 
 _log = logging.getLogger(__name__)
 #: Podman has these without listing them.

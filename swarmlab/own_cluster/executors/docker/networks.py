@@ -11,10 +11,10 @@ import msgspec
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER
 from swarmlab.edges.docker import Engine, EngineApiError
-from swarmlab.manager.allocator import PREDEFINED_LABEL
-from swarmlab.overlay.host import read_resolver_config
-from swarmlab.overlay.names import SEARCH_DOMAIN
-from swarmlab.overlay.state import OverlaySite, pool_of
+from swarmlab.own_cluster.overlay.host import read_resolver_config
+from swarmlab.own_cluster.overlay.names import SEARCH_DOMAIN
+from swarmlab.own_cluster.overlay.state import OverlaySite, pool_of
+from swarmlab.scheduling.allocator import PREDEFINED_LABEL
 
 CLUSTER_LABEL = "swarmlab.cluster"
 #: Label of a user's container for which the gateway of an overlay resolves the names outside the cluster, too.

@@ -7,6 +7,6 @@ Gives: exit codes, output, host ports. No process of a task is left running, eve
 Never: isolates. A task shares the file system, network and users of the machine. Linux only.
 """
 
-from swarmlab.executors.process.executor import ProcessExecutor
+from swarmlab.own_cluster.executors.process.executor import ProcessExecutor
 
 __all__ = ["ProcessExecutor"]

@@ -12,7 +12,7 @@ from typing import IO
 
 from swarmlab import api
 from swarmlab.edges.process_table import start_time
-from swarmlab.process.system_calls import pidfd_open
+from swarmlab.framework.process.system_calls import pidfd_open
 
 #: Most bytes that are read from a pipe at once.
 CHUNK_BYTES = 65536

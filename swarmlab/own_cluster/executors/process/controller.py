@@ -8,16 +8,16 @@ from collections.abc import AsyncIterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
+from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.edges.directories import PASSABLE, create_directory
-from swarmlab.executors.container_spec import container_of
-from swarmlab.executors.process.child_process import LaunchSpec, signal_number
-from swarmlab.executors.process.health import parse_health_check
-from swarmlab.executors.process.launch_spec import build_launch_spec, host_platform, link_mounts, user_ids
-from swarmlab.executors.process.task_process import ProcessRecord, StopPolicy, TaskProcess, TaskProcesses
-from swarmlab.executors.task_files import task_files
-from swarmlab.executors.task_ports import free_port, port_conflict, using_ports
-from swarmlab.executors.template import Tree, context
+from swarmlab.own_cluster.executors.container_spec import container_of
+from swarmlab.own_cluster.executors.process.child_process import LaunchSpec, signal_number
+from swarmlab.own_cluster.executors.process.health import parse_health_check
+from swarmlab.own_cluster.executors.process.launch_spec import build_launch_spec, host_platform, link_mounts, user_ids
+from swarmlab.own_cluster.executors.process.task_process import ProcessRecord, StopPolicy, TaskProcess, TaskProcesses
+from swarmlab.own_cluster.executors.task_files import task_files
+from swarmlab.own_cluster.executors.task_ports import free_port, port_conflict, using_ports
+from swarmlab.own_cluster.executors.template import Tree, context
 
 #: Part of the messages of programs and shells for ENOENT.
 _NO_FILE = "No such file"

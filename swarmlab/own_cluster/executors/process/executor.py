@@ -10,18 +10,18 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.agent.exec import Controller, Dependencies
 from swarmlab.api.networks import PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE
+from swarmlab.control_plane.agent.exec import Controller, Dependencies
 from swarmlab.edges.directories import PASSABLE, create_directory
 from swarmlab.edges.process_table import kill_all_of
-from swarmlab.executors.container_spec import container_of
-from swarmlab.executors.node_facts import NodeFacts, declared_resources
-from swarmlab.executors.process.controller import ProcessController
-from swarmlab.executors.process.launch_spec import host_platform
-from swarmlab.executors.process.task_process import TaskProcesses
-from swarmlab.executors.task_files import TaskFiles, private_directory
-from swarmlab.process.resources import count_processors
+from swarmlab.framework.process.resources import count_processors
+from swarmlab.own_cluster.executors.container_spec import container_of
+from swarmlab.own_cluster.executors.node_facts import NodeFacts, declared_resources
+from swarmlab.own_cluster.executors.process.controller import ProcessController
+from swarmlab.own_cluster.executors.process.launch_spec import host_platform
+from swarmlab.own_cluster.executors.process.task_process import TaskProcesses
+from swarmlab.own_cluster.executors.task_files import TaskFiles, private_directory
 
 _log = logging.getLogger(__name__)
 

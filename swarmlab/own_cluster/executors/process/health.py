@@ -6,8 +6,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.executors.container_spec import format_probe_failure
-from swarmlab.executors.process.child_process import ChildProcess, LaunchSpec
+from swarmlab.own_cluster.executors.container_spec import format_probe_failure
+from swarmlab.own_cluster.executors.process.child_process import ChildProcess, LaunchSpec
 
 #: The output of a probe is kept from this many bytes before its end.
 _OUTPUT_BYTES = 400

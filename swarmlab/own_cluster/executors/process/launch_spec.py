@@ -13,9 +13,9 @@ from swarmlab import api
 from swarmlab.api.objects import task_name
 from swarmlab.edges.directories import READABLE, create_directory
 from swarmlab.edges.process_table import MARK, task_marker
-from swarmlab.executors.container_spec import container_of, resource_environment
-from swarmlab.executors.process.child_process import LaunchSpec
-from swarmlab.executors.template import Tree, expand
+from swarmlab.own_cluster.executors.container_spec import container_of, resource_environment
+from swarmlab.own_cluster.executors.process.child_process import LaunchSpec
+from swarmlab.own_cluster.executors.template import Tree, expand
 
 #: The only variables that a task inherits from the worker.
 INHERITED = ("PATH", "HOME", "LANG", "LC_ALL", "LC_CTYPE", "TZ", "USER", "LOGNAME")

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from swarmlab import api
-from swarmlab.agent.exec import LogOptions, TaskLogLine
+from swarmlab.control_plane.agent.exec import LogOptions, TaskLogLine
 
 _log = logging.getLogger(__name__)
 

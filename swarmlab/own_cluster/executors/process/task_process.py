@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.process_table import ProcessReaper, ProcessSession, boot_id, kill_all_of
-from swarmlab.executors.process.child_process import ChildProcess, LaunchSpec
-from swarmlab.executors.process.health import HealthCheck, watch_health
-from swarmlab.executors.process.launch_spec import TaskDirectories
-from swarmlab.executors.process.task_output import TaskOutput
-from swarmlab.executors.task_files import TaskFiles
+from swarmlab.own_cluster.executors.process.child_process import ChildProcess, LaunchSpec
+from swarmlab.own_cluster.executors.process.health import HealthCheck, watch_health
+from swarmlab.own_cluster.executors.process.launch_spec import TaskDirectories
+from swarmlab.own_cluster.executors.process.task_output import TaskOutput
+from swarmlab.own_cluster.executors.task_files import TaskFiles
 
 _log = logging.getLogger(__name__)
 

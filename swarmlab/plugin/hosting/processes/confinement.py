@@ -15,7 +15,7 @@ from importlib import import_module
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.edges.plugins.linux_sandbox import (
+from swarmlab.plugin.hosting.processes.linux_sandbox import (
     ALL,
     ALLOW,
     FAIL,

@@ -1,6 +1,6 @@
 """Starts plugin servers in milliseconds: a process that has imported everything forks for each of them.
 
-`python -m swarmlab.edges.plugins.plugin_fork_server`: the process and its forks end with the laboratory. It has never
+`python -m swarmlab.plugin.hosting.processes.plugin_fork_server`: the process and its forks end with the laboratory. It has never
 seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed packages.
 """
 
@@ -23,13 +23,19 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from swarmlab.edges.plugins.confinement import confine, keep_apart, prepare_confinement
-from swarmlab.edges.plugins.plugin_server import PluginServer
-from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest, members_of, types_of
+from swarmlab.framework.process.message_socket import connect_owner
+from swarmlab.framework.process.resources import limit_memory
 from swarmlab.plugin import Group, Placement, Strategy
 from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.process.message_socket import connect_owner
-from swarmlab.process.resources import limit_memory
+from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
+from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
+from swarmlab.plugin.hosting.processes.plugin_wire import (
+    LARGEST_REQUEST,
+    ForkRequest,
+    WaitRequest,
+    members_of,
+    types_of,
+)
 
 
 def main() -> None:

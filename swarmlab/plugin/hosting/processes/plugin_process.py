@@ -16,8 +16,26 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.edges.plugins.call_alarm import CallInterrupted, run_interruptible
-from swarmlab.edges.plugins.plugin_wire import (
+from swarmlab.framework.process.message_socket import MessageSocket, OversizedMessage
+from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
+from swarmlab.plugin import (
+    CallCancelled,
+    Catalog,
+    ClusterView,
+    DeadlineExceeded,
+    Group,
+    Limit,
+    MoveRules,
+    NodeTable,
+    Placement,
+    Plan,
+    PluginError,
+    Strategy,
+    hookimpl,
+)
+from swarmlab.plugin.hosting.circuit_breaker import CodeInterrupted, LimitExceeded
+from swarmlab.plugin.hosting.processes.call_alarm import CallInterrupted, run_interruptible
+from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
     RULES,
@@ -37,25 +55,7 @@ from swarmlab.edges.plugins.plugin_wire import (
     to_hook_name,
     types_of,
 )
-from swarmlab.plugin import (
-    CallCancelled,
-    Catalog,
-    ClusterView,
-    DeadlineExceeded,
-    Group,
-    Limit,
-    MoveRules,
-    NodeTable,
-    Placement,
-    Plan,
-    PluginError,
-    Strategy,
-    hookimpl,
-)
-from swarmlab.plugin.hosting.circuit_breaker import CodeInterrupted, LimitExceeded
-from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer
-from swarmlab.process.message_socket import MessageSocket, OversizedMessage
-from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess
+from swarmlab.plugin.hosting.queues.job_placer import ClusterPlacer, JobPlacer
 
 T = TypeVar("T")
 
@@ -71,7 +71,7 @@ _NUMBERS = itertools.count(SERVER + 1)
 
 
 #: A plugin server with its own interpreter.
-PLUGIN_SERVER = Program(("-m", "swarmlab.edges.plugins.plugin_server"))
+PLUGIN_SERVER = Program(("-m", "swarmlab.plugin.hosting.processes.plugin_server"))
 
 
 class CallLimits(NamedTuple):

@@ -1,6 +1,6 @@
 """The plugin process: runs strategies and plugins that do not ship with swarmlab, for one manager or simulation.
 
-`python -m swarmlab.edges.plugins.plugin_server`; it ends with the manager.
+`python -m swarmlab.plugin.hosting.processes.plugin_server`; it ends with the manager.
 """
 
 import inspect
@@ -20,25 +20,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api import Value
-from swarmlab.edges.plugins.plugin_wire import (
-    ADVANCE_POOL,
-    BRANCHES,
-    RULES,
-    SERVER,
-    Answer,
-    Call,
-    CallError,
-    InstalledPlugins,
-    LoadedPlugin,
-    LoadedStrategy,
-    PluginConnection,
-    RngState,
-    hook_signature,
-    members_of,
-    to_call_name,
-    to_hook_name,
-    types_of,
-)
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.resources import limit_memory
 from swarmlab.plugin import (
     API,
     Catalog,
@@ -62,7 +45,6 @@ from swarmlab.plugin.hosting.hook_implementations import (
     is_simulation_only,
     is_site_model,
 )
-from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer
 from swarmlab.plugin.hosting.loading import (
     is_file,
     is_strategy,
@@ -73,7 +55,27 @@ from swarmlab.plugin.hosting.loading import (
     split_spec,
 )
 from swarmlab.plugin.hosting.plain_form import has_plain_form
-from swarmlab.plugin.hosting.pool import PoolLoop
+from swarmlab.plugin.hosting.processes.plugin_wire import (
+    ADVANCE_POOL,
+    BRANCHES,
+    RULES,
+    SERVER,
+    Answer,
+    Call,
+    CallError,
+    InstalledPlugins,
+    LoadedPlugin,
+    LoadedStrategy,
+    PluginConnection,
+    RngState,
+    hook_signature,
+    members_of,
+    to_call_name,
+    to_hook_name,
+    types_of,
+)
+from swarmlab.plugin.hosting.queues.job_placer import ClusterPlacer, JobPlacer
+from swarmlab.plugin.hosting.queues.pool import PoolLoop
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.result_forms import CONVERSIONS, check_type, to_moves
 from swarmlab.plugin.hosting.shortcuts import (
@@ -89,8 +91,6 @@ from swarmlab.plugin.hosting.validation import call_located, constructor_paramet
 from swarmlab.plugin.names import USED_NAMES, NameKind, to_argument
 from swarmlab.plugin.strategy import is_node_local
 from swarmlab.plugin.views import EqualTargets, ServiceMapping
-from swarmlab.process.message_socket import MessageSocket, connect_owner
-from swarmlab.process.resources import limit_memory
 
 #: {name: class} of the manager's exceptions that a plugin may catch.
 _ERRORS: Mapping[str, type[Exception]] = {

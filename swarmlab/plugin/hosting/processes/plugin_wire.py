@@ -16,9 +16,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Move, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_placer import JobPlacer
-from swarmlab.plugin.hosting.pool import PoolLoop
-from swarmlab.plugin.hosting.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer
+from swarmlab.plugin.hosting.queues.pool import PoolLoop
+from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
 from swarmlab.plugin.hosting.uncalled_hooks import HookUsage
 from swarmlab.plugin.names import NameKind, record_name
 

@@ -8,11 +8,11 @@ from typing import Any
 import numpy as np
 
 from swarmlab.plugin.decisions import Ints
-from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile, pack_units
-from swarmlab.plugin.hosting.counting_turn import CountingTurn
-from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer, StartAttempt, TurnReport, TurnUpdate
-from swarmlab.plugin.hosting.queue_state import QueueState
-from swarmlab.plugin.hosting.tracked_job import TrackedJob, check_job
+from swarmlab.plugin.hosting.queues.availability_profile import AvailabilityProfile, pack_units
+from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
+from swarmlab.plugin.hosting.queues.job_placer import ClusterPlacer, JobPlacer, StartAttempt, TurnReport, TurnUpdate
+from swarmlab.plugin.hosting.queues.queue_state import QueueState
+from swarmlab.plugin.hosting.queues.tracked_job import TrackedJob, check_job
 from swarmlab.plugin.jobs import QueuedJob
 from swarmlab.plugin.turn import NodeChoice
 

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Ints
-from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile, pack_units
-from swarmlab.plugin.hosting.job_placer import JobPlacer, TurnUpdate
-from swarmlab.plugin.hosting.job_sizes import to_size
-from swarmlab.plugin.hosting.queue_state import QueueState
-from swarmlab.plugin.hosting.tracked_job import TrackedJob, check_job, to_amounts
+from swarmlab.plugin.hosting.queues.availability_profile import AvailabilityProfile, pack_units
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
+from swarmlab.plugin.hosting.queues.job_sizes import to_size
+from swarmlab.plugin.hosting.queues.queue_state import QueueState
+from swarmlab.plugin.hosting.queues.tracked_job import TrackedJob, check_job, to_amounts
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.turn import NodeChoice, Turn

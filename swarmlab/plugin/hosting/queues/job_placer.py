@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.plugin.decisions import Flags, Ints
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_sizes import SizeLimits
+from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits
 from swarmlab.plugin.nodes import NodeTable
 
 #: Name of the generic resource, or of the family of devices, that queues count as GPUs.

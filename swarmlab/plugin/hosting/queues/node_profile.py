@@ -15,7 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints
-from swarmlab.plugin.hosting.job_placer import NodeUnits, TaskDemand
+from swarmlab.plugin.hosting.queues.job_placer import NodeUnits, TaskDemand
 
 #: End of the last gap of a node.
 FOREVER = 2**63 - 1

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints, read_only
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_placer import (
+from swarmlab.plugin.hosting.queues.job_placer import (
     JobPlacer,
     JobState,
     RunFacts,
@@ -26,7 +26,7 @@ from swarmlab.plugin.hosting.job_placer import (
     Units,
     spare_victims,
 )
-from swarmlab.plugin.hosting.pool_nodes import PoolNodeTable
+from swarmlab.plugin.hosting.queues.pool_nodes import PoolNodeTable
 from swarmlab.plugin.nodes import NodeTable
 
 #: The function `QueueRunner.run_turn` of a queue.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints, Texts, read_only
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.job_placer import GPU, Units
+from swarmlab.plugin.hosting.queues.job_placer import GPU, Units
 from swarmlab.plugin.nodes import WHOLE, NodeTable
 from swarmlab.plugin.objects import NodeView
 

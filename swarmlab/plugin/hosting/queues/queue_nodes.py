@@ -17,9 +17,9 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints, read_only
-from swarmlab.plugin.hosting.job_placer import JobPlacer, TaskDemand, Units
-from swarmlab.plugin.hosting.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
-from swarmlab.plugin.hosting.tracked_job import TrackedJob
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TaskDemand, Units
+from swarmlab.plugin.hosting.queues.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
+from swarmlab.plugin.hosting.queues.tracked_job import TrackedJob
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.turn import NodeChoice
 

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.hosting.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
-from swarmlab.plugin.hosting.counting_turn import CountingTurn
-from swarmlab.plugin.hosting.job_placer import JobPlacer, JobState, TurnUpdate
-from swarmlab.plugin.hosting.queue_state import KeptProfile, QueueState
-from swarmlab.plugin.hosting.tracked_job import TrackedJob
+from swarmlab.plugin.hosting.queues.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
+from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, JobState, TurnUpdate
+from swarmlab.plugin.hosting.queues.queue_state import KeptProfile, QueueState
+from swarmlab.plugin.hosting.queues.tracked_job import TrackedJob
 from swarmlab.plugin.jobs import QueuedJob
 
 #: Number of ended jobs that are kept of each user.

@@ -5,10 +5,10 @@ from bisect import bisect_left, insort
 from collections import deque
 from typing import Any, NamedTuple
 
-from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile
-from swarmlab.plugin.hosting.job_placer import JobAttempts, RunFacts, Units
-from swarmlab.plugin.hosting.queue_nodes import QueueNodes
-from swarmlab.plugin.hosting.tracked_job import QueueTimes, TrackedJob
+from swarmlab.plugin.hosting.queues.availability_profile import AvailabilityProfile
+from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, RunFacts, Units
+from swarmlab.plugin.hosting.queues.queue_nodes import QueueNodes
+from swarmlab.plugin.hosting.queues.tracked_job import QueueTimes, TrackedJob
 
 #: End of the error for a call that a live cluster cannot do.
 NEEDS_DECLARATION = "works only in simulations, wanted: `is_simulation_only = True` in the queue"

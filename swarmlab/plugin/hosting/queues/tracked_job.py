@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.job_details import JobDetails
 from swarmlab.plugin.decisions import Ints
-from swarmlab.plugin.hosting.availability_profile import mask_of, pack_units
-from swarmlab.plugin.hosting.job_placer import JobPlacer, JobState, Units, with_size
-from swarmlab.plugin.hosting.job_sizes import SizeEstimates, to_size
+from swarmlab.plugin.hosting.queues.availability_profile import mask_of, pack_units
+from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, JobState, Units, with_size
+from swarmlab.plugin.hosting.queues.job_sizes import SizeEstimates, to_size
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
 

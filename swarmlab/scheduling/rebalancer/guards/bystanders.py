@@ -24,11 +24,11 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.moves import START_FIRST, is_being_updated
-from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live
-from swarmlab.store import Snapshot
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.constraint import unmet_constraints
+from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.facts.task_states import age_key, created_at, has_stopped, is_live
+from swarmlab.scheduling.moves import START_FIRST, is_being_updated
 
 #: {field of `api.Resources`: its name in a message}
 _AMOUNTS = {"memory_bytes": "memory", "nano_cpus": "CPU"}

@@ -13,10 +13,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.filters import unmasked
-from swarmlab.manager.scheduler.pod_violations import find_pod_violations
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Move, Moves
+from swarmlab.scheduling.scheduler.filters import unmasked
+from swarmlab.scheduling.scheduler.pod_violations import find_pod_violations
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most nodes of partners that are tried for a task that has lost its own.
 MOST_PARTNERS = 4

@@ -6,16 +6,16 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.bystanders import constraints_of
-from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, TASK_GONE, max_unavailable
-from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
-from swarmlab.manager.orchestrator.slots import ServiceContexts
-from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
-from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
-from swarmlab.manager.task_states import SlotKey, created_at, is_live, tasks_at
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
+from swarmlab.scheduling.facts.constraint import unmet_constraints
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, TASK_GONE, max_unavailable
+from swarmlab.scheduling.orchestrator.slot_reconciler import blocking_reason
+from swarmlab.scheduling.orchestrator.slots import ServiceContexts
+from swarmlab.scheduling.rebalancer.guards.bystanders import constraints_of
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
+from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 
 _NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
 ASLEEP = api.Reason("target", "the target has to boot first")

@@ -5,12 +5,12 @@ from functools import cached_property
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL
-from swarmlab.manager.scheduler.pods.default_spread import is_less_spread
-from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, filter_of
-from swarmlab.manager.scheduler.pods.preference_costs import find_worsened, preference_costs
-from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.plugin import Group, Move, Refusals, read_only
+from swarmlab.scheduling.scheduler.pods.default_spread import is_less_spread
+from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter, filter_of
+from swarmlab.scheduling.scheduler.pods.preference_costs import find_worsened, preference_costs
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class PreferenceGuard:

@@ -12,14 +12,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets, find_room
-from swarmlab.manager.rebalancer.move_checks import MoveChecks
-from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
-from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
 from swarmlab.plugin.views import EqualTargets
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_breaking_targets, find_room
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard
+from swarmlab.scheduling.rebalancer.guards.rules import ExcludedTasks, SlotRules, VettingContext
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 def create_view(context: VettingContext, host: Host, rules: SlotRules) -> SchedulerView:

@@ -26,32 +26,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.kubernetes.rules import pod_rules
-from swarmlab.manager.bystanders import (
-    explain_node_write,
-    explain_pause,
-    find_bystander,
-    find_changed_overlay,
-    find_displaced,
-    find_misplaced_sibling,
-    has_siblings,
-    needs_mark,
-)
-from swarmlab.manager.mounts import find_engine_socket, find_shared_writes
-from swarmlab.manager.moves import (
-    MAX_UNAVAILABLE,
-    ORDER,
-    START_FIRST,
-    STOP_FIRST,
-    MovePromise,
-    load_promise,
-    update_order,
-)
-from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
-from swarmlab.manager.scheduler.columns.derived_facts import DerivedFacts
-from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
-from swarmlab.manager.scheduler.object_views import to_task_view
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
+from swarmlab.formats.kubernetes.rules import pod_rules
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.decisions import RefusalKind
 from swarmlab.plugin.move_rules import (
@@ -64,7 +40,31 @@ from swarmlab.plugin.move_rules import (
     VOLUMES,
     split_list,
 )
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.mounts import find_engine_socket, find_shared_writes
+from swarmlab.scheduling.moves import (
+    MAX_UNAVAILABLE,
+    ORDER,
+    START_FIRST,
+    STOP_FIRST,
+    MovePromise,
+    load_promise,
+    update_order,
+)
+from swarmlab.scheduling.rebalancer.guards.bystanders import (
+    explain_node_write,
+    explain_pause,
+    find_bystander,
+    find_changed_overlay,
+    find_displaced,
+    find_misplaced_sibling,
+    has_siblings,
+    needs_mark,
+)
+from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
+from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.object_views import to_task_view
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 
 #: A service that waits this long before each restart is a periodic job.
 JOB_RESTART_DELAY = api.Duration(15 * api.MINUTE)

@@ -9,8 +9,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.moves import STOP_FIRST, takes_service_down
-from swarmlab.manager.rebalancer.hard_rules import (
+from swarmlab.plugin import Host, Move, Moves, Placement, Strategy
+from swarmlab.scheduling.moves import STOP_FIRST, takes_service_down
+from swarmlab.scheduling.rebalancer.guards.hard_rules import (
     find_breaking_targets,
     find_broken_rule,
     find_lack,
@@ -19,12 +20,11 @@ from swarmlab.manager.rebalancer.hard_rules import (
     index_of,
     sort_together,
 )
-from swarmlab.manager.rebalancer.move_checks import ASLEEP, MoveChecks
-from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Host, Move, Moves, Placement, Strategy
+from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP, MoveChecks
+from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.state import MoveBudget
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: The most third nodes that are tried for one plan.
 DETOURS = 32

@@ -23,12 +23,12 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
 from swarmlab.plugin import (
     Group,
     Reservation,
     family_asked,
 )
+from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
 
 _NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()

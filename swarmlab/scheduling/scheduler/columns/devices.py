@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
+from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import WHOLE, Ints, Placement, read_only, split_device_request, tightest
-from swarmlab.store.persistent_map import PersistentMap
 
 #: {family: the rows of the devices of each task, node by node}
 DeviceChoice = Mapping[str, Sequence[tuple[int, ...]]]

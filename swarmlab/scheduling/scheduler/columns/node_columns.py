@@ -11,11 +11,14 @@ import numpy.typing as npt
 
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
-from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.constraint import attribute_text, attribute_texts
-from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.manager.node_losses import LossTimes, NodeLosses
-from swarmlab.manager.scheduler.columns.demand import (
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import FAILURES
+from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
+from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
+from swarmlab.scheduling.facts.task_states import SlotKey, tasks_at
+from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
     Held,
     generic_supplies,
@@ -26,12 +29,9 @@ from swarmlab.manager.scheduler.columns.demand import (
     occupies_node,
     reservations,
 )
-from swarmlab.manager.scheduler.columns.derived_facts import DerivedFacts
-from swarmlab.manager.scheduler.columns.node_traits import TraitColumns
-from swarmlab.manager.scheduler.columns.service_index import PodServiceIndex
-from swarmlab.manager.task_states import SlotKey, tasks_at
-from swarmlab.plugin import FAILURES
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
+from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
+from swarmlab.scheduling.scheduler.columns.service_index import PodServiceIndex
 
 K = TypeVar("K")
 

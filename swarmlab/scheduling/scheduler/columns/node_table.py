@@ -11,13 +11,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
-from swarmlab.manager.constraint import attribute_texts, canonical_key
-from swarmlab.manager.node_availability import is_asleep
-from swarmlab.manager.scheduler.columns.demand import held_units, to_group
-from swarmlab.manager.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
-from swarmlab.manager.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
-from swarmlab.manager.scheduler.columns.node_tasks import TaskChange
-from swarmlab.manager.scheduler.columns.node_traits import TraitColumns
+from swarmlab.framework.store import Snapshot
+from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import (
     NODE_KEYS,
     Counts,
@@ -35,8 +30,13 @@ from swarmlab.plugin import (
     split_device_request,
 )
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
-from swarmlab.store import Snapshot
-from swarmlab.store.persistent_map import PersistentMap
+from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
+from swarmlab.scheduling.facts.node_availability import is_asleep
+from swarmlab.scheduling.scheduler.columns.demand import held_units, to_group
+from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
+from swarmlab.scheduling.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
+from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
+from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
 
 T = TypeVar("T")
 Column = TypeVar("Column", Ints, Counts)

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple, TypeVar
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Expression, NodeSelectorTerm, Taint
-from swarmlab.kubernetes.rules import (
+from swarmlab.formats.kubernetes.objects import Expression, NodeSelectorTerm, Taint
+from swarmlab.formats.kubernetes.rules import (
     CORDONED,
     HOSTNAME,
     NodeRules,
@@ -17,7 +17,7 @@ from swarmlab.kubernetes.rules import (
     node_traits,
     to_label_name,
 )
-from swarmlab.kubernetes.workloads import EMPTY
+from swarmlab.formats.kubernetes.workloads import EMPTY
 from swarmlab.plugin import Counts, Flags, Ints, Refusals, read_only
 
 #: Names of the filters.

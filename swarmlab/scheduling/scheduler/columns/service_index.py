@@ -4,9 +4,17 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL, REPLICA_LABELS, HostPort, PodRules, PodSelector, PodTerm, pod_rules
-from swarmlab.kubernetes.workloads import REQUESTS
-from swarmlab.manager.scheduler.columns.demand import reservations
+from swarmlab.formats.kubernetes.rules import (
+    POD_LABEL,
+    REPLICA_LABELS,
+    HostPort,
+    PodRules,
+    PodSelector,
+    PodTerm,
+    pod_rules,
+)
+from swarmlab.formats.kubernetes.workloads import REQUESTS
+from swarmlab.scheduling.scheduler.columns.demand import reservations
 
 #: Property of a pod by which selectors are looked up: ("label", key, value), ("namespace", name, "") and so on.
 _Anchor = tuple[str, str, str]

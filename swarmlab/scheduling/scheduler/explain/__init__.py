@@ -6,6 +6,6 @@ Gives: the answers of `swarmlab explain`.
 Never: changes a task.
 """
 
-from swarmlab.manager.scheduler.explain.explain import explain_observed_task, explain_service, explain_task
+from swarmlab.scheduling.scheduler.explain.explain import explain_observed_task, explain_service, explain_task
 
 __all__ = ["explain_observed_task", "explain_service", "explain_task"]

@@ -8,32 +8,32 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import HINT
-from swarmlab.manager.data_nodes import DATA_NODES
-from swarmlab.manager.job_labels import HELD_NODE, QUEUED, STOPPED
-from swarmlab.manager.moves import MOVE_REASON, MOVE_TO
-from swarmlab.manager.orchestrator.slots import restart_delay, restart_time
-from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, to_group
-from swarmlab.manager.scheduler.decision_history import (
+from swarmlab.formats.kubernetes.store_labels import HINT
+from swarmlab.plugin import Group, Ints, Proof, Refusals
+from swarmlab.scheduling.facts.data_nodes import DATA_NODES
+from swarmlab.scheduling.facts.job_labels import HELD_NODE, QUEUED, STOPPED
+from swarmlab.scheduling.facts.service_health import is_pod
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
+from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO
+from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.decision_history import (
     DecisionRecord,
     NodeEvaluation,
     RefusalCount,
     count_refusals,
     refused_rows,
 )
-from swarmlab.manager.scheduler.explain.observed_pods import (
+from swarmlab.scheduling.scheduler.explain.observed_pods import (
     describe_observed_pod,
     describe_unknown_causes,
     other_scheduler,
 )
-from swarmlab.manager.scheduler.explain.suggestions import suggest_changes
-from swarmlab.manager.scheduler.filters import count_shortages, pending_reason, refusal_texts
-from swarmlab.manager.scheduler.gangs import GANG
-from swarmlab.manager.scheduler.object_views import to_service_view
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.service_health import is_pod
-from swarmlab.manager.task_states import SlotKey, created_at, newest_task, tasks_at
-from swarmlab.plugin import Group, Ints, Proof, Refusals
+from swarmlab.scheduling.scheduler.explain.suggestions import suggest_changes
+from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason, refusal_texts
+from swarmlab.scheduling.scheduler.gangs import GANG
+from swarmlab.scheduling.scheduler.object_views import to_service_view
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most nodes that an explanation lists.
 NODES = 50

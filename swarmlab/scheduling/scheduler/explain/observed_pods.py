@@ -1,9 +1,9 @@
 """The parts of explanations that are about pods whose nodes another scheduler chooses."""
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import pod_rules
-from swarmlab.kubernetes.store_labels import HINT
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED
+from swarmlab.formats.kubernetes.rules import pod_rules
+from swarmlab.formats.kubernetes.store_labels import HINT
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 
 #: {`schedulerName` of a pod: the scheduler in words}
 _SCHEDULERS = {"default-scheduler": "kube-scheduler", "swarmlab": "another process of swarmlab"}

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.constraint import (
+from swarmlab.plugin import Flags, Group, Ints, Refusals
+from swarmlab.scheduling.facts.constraint import (
     NODE_LABELS,
     PLATFORM,
     Constraint,
@@ -14,10 +15,9 @@ from swarmlab.manager.constraint import (
     node_attribute,
     unmet_constraints,
 )
-from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.pods.pod_filter import RULE_FILTERS
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Flags, Group, Ints, Refusals
+from swarmlab.scheduling.scheduler import filters
+from swarmlab.scheduling.scheduler.pods.pod_filter import RULE_FILTERS
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: {unit: name of the resource}; other units are kinds of generic resources.
 _RESERVED = {"nano-CPUs": "CPU", "bytes": "memory"}

@@ -21,14 +21,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import ZONE, PodRules
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.columns.service_index import sibling_selector
-from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
-from swarmlab.manager.scheduler.pods.pod_filter import PodFilter
-from swarmlab.manager.scheduler.pods.preference_costs import preference_costs, preference_ranks, to_ranks
+from swarmlab.formats.kubernetes.rules import ZONE, PodRules
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import Group, Ints, Refusals, Strategy, parse_switch, read_only
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.service_index import sibling_selector
+from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
+from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter
+from swarmlab.scheduling.scheduler.pods.preference_costs import preference_costs, preference_ranks, to_ranks
 
 #: Name of the filter.
 DEFAULT_SPREAD_FILTER: Final = "default-spread"

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from swarmlab.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.pods import default_spread
-from swarmlab.manager.scheduler.pods.pod_filter import DomainLimit, PodFilter, filter_of
-from swarmlab.manager.scheduler.pods.pod_preferences import pod_preferences, preference_scores
-from swarmlab.manager.scheduler.pods.preference_costs import preference_ranks, spread_preferences
+from swarmlab.formats.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import Flags, Group, Host, Ints, PodPreferences, Refusals, Scores, Term
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.pods import default_spread
+from swarmlab.scheduling.scheduler.pods.pod_filter import DomainLimit, PodFilter, filter_of
+from swarmlab.scheduling.scheduler.pods.pod_preferences import pod_preferences, preference_scores
+from swarmlab.scheduling.scheduler.pods.preference_costs import preference_ranks, spread_preferences
 
 
 class GroupRules:

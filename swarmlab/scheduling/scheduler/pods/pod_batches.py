@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.pods.default_spread import is_marked
-from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.plugin import Group, Placement
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.pods.default_spread import is_marked
+from swarmlab.scheduling.scheduler.pods.pod_filter import filter_of
 
 #: Most pods of a group, placed one by one, that each have a decision record. More share one.
 MAX_SINGLE_RECORDS = 16

@@ -6,9 +6,9 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.node_table import AddedTasks, BaseColumns, BranchNodeTable, Lineage
-from swarmlab.manager.scheduler.columns.service_index import ServiceSet
 from swarmlab.plugin import Ints, read_only
+from swarmlab.scheduling.scheduler.columns.node_table import AddedTasks, BaseColumns, BranchNodeTable, Lineage
+from swarmlab.scheduling.scheduler.columns.service_index import ServiceSet
 
 _NO_ROWS: Mapping[int, int] = {}
 

@@ -12,7 +12,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import (
+from swarmlab.formats.kubernetes.rules import (
     ANY_ADDRESS,
     HOSTNAME,
     POD_LABEL,
@@ -23,11 +23,11 @@ from swarmlab.kubernetes.rules import (
     format_expressions,
     pod_rules,
 )
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
-from swarmlab.manager.scheduler.columns.service_index import PodServiceIndex, ServiceSet
-from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.plugin import Flags, Group, Ints, Refusals, read_only
+from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
+from swarmlab.scheduling.scheduler.columns.service_index import PodServiceIndex, ServiceSet
+from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
 
 #: Names of the filters.
 POD_AFFINITY: Final = "pod-affinity"

@@ -5,13 +5,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from swarmlab.kubernetes.rules import HOSTNAME, NodeRules
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.columns.node_traits import LabelDomains, TraitColumns, format_node_term
-from swarmlab.manager.scheduler.columns.service_index import ServiceSet, scoring_terms, sibling_selector
-from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
-from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, format_domain, format_pods
+from swarmlab.formats.kubernetes.rules import HOSTNAME, NodeRules
 from swarmlab.plugin import POD_SCORES, AssumedRequests, Flags, Ints, PodPreferences, Scores, SoftSpread, read_only
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_traits import LabelDomains, TraitColumns, format_node_term
+from swarmlab.scheduling.scheduler.columns.service_index import ServiceSet, scoring_terms, sibling_selector
+from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
+from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter, format_domain, format_pods
 
 
 class PodAttraction(NamedTuple):

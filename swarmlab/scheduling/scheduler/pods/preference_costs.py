@@ -6,12 +6,12 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import HOSTNAME, PodRules, PodTerm, SpreadTerm, to_label_name
-from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
-from swarmlab.manager.scheduler.pods.pod_filter import BoundSpread, PodFilter, format_domain, format_pods
-from swarmlab.manager.scheduler.pods.pod_preferences import attractions, preferred_nodes, soft_taints
+from swarmlab.formats.kubernetes.rules import HOSTNAME, PodRules, PodTerm, SpreadTerm, to_label_name
 from swarmlab.plugin import Ints, read_only
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
+from swarmlab.scheduling.scheduler.pods.pod_filter import BoundSpread, PodFilter, format_domain, format_pods
+from swarmlab.scheduling.scheduler.pods.pod_preferences import attractions, preferred_nodes, soft_taints
 
 #: Cost of a node that lacks the label of a soft spread constraint. kube-scheduler gives it the lowest score.
 _UNLABELLED = np.iinfo(np.int32).max

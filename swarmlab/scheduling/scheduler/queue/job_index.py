@@ -11,8 +11,12 @@ from collections.abc import Callable, Iterable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.job_labels import (
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Group, Ints, declared_run_time, parse_switch
+from swarmlab.plugin.hosting.queues.job_placer import JobState
+from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
+from swarmlab.scheduling.facts.job_labels import (
     GANG_LABEL,
     HELD_NODE,
     PRIORITY_LABEL,
@@ -24,15 +28,11 @@ from swarmlab.manager.job_labels import (
     priority_of,
     read_number,
 )
-from swarmlab.manager.scheduler.columns.demand import group_key, job_of, occupies_node, reservation_of, to_group
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
-from swarmlab.manager.scheduler.queue.node_units import to_units
-from swarmlab.manager.scheduler.room import TaskShape, shape_of
-from swarmlab.manager.task_states import created_at, has_stopped, is_live
-from swarmlab.plugin import Group, Ints, declared_run_time, parse_switch
-from swarmlab.plugin.hosting.job_placer import JobState
-from swarmlab.plugin.hosting.job_sizes import SizeModel
-from swarmlab.store import Snapshot
+from swarmlab.scheduling.facts.task_states import created_at, has_stopped, is_live
+from swarmlab.scheduling.scheduler.columns.demand import group_key, job_of, occupies_node, reservation_of, to_group
+from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
+from swarmlab.scheduling.scheduler.queue.node_units import to_units
+from swarmlab.scheduling.scheduler.room import TaskShape, shape_of
 
 #: Most ends of jobs of services that are kept until the next turn.
 MOST_ENDS = 10_000

@@ -7,11 +7,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.columns.demand import occupies_node, to_group
-from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
-from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group
+from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
+from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class JobPlan(NamedTuple):

@@ -11,9 +11,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Record
-from swarmlab.kubernetes.store_labels import is_kubernetes
-from swarmlab.manager.job_labels import (
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
+from swarmlab.framework.component import Record
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, TurnUpdate
+from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.scheduling.facts.job_labels import (
     HELD_NODE,
     NEXT_SIZE,
     NOT_PREEMPTED,
@@ -24,9 +27,10 @@ from swarmlab.manager.job_labels import (
     preemption_times,
     successor_labels,
 )
-from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
-from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.queue.job_plans import (
+from swarmlab.scheduling.facts.task_states import node_is_lost
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
+from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
+from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,
     can_start,
     plan_on_nodes,
@@ -34,15 +38,11 @@ from swarmlab.manager.scheduler.queue.job_plans import (
     tasks_on_nodes,
     why_no_room,
 )
-from swarmlab.manager.scheduler.queue.node_units import free_units, sum_units, total_units
-from swarmlab.manager.scheduler.queue.queue_places import describe_places
-from swarmlab.manager.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
-from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.task_states import node_is_lost
-from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.job_placer import JobAttempts, TurnUpdate
-from swarmlab.plugin.hosting.pool import NEVER
+from swarmlab.scheduling.scheduler.queue.node_units import free_units, sum_units, total_units
+from swarmlab.scheduling.scheduler.queue.queue_places import describe_places
+from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
+from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
 _MOST_DELAY = api.Duration(5 * api.SECOND)

@@ -6,16 +6,16 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.job_labels import NOT_QUEUED, PLACES, QUEUED, STOPPED
-from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.queue.job_plans import (
+from swarmlab.plugin import UNKNOWN_RUN_TIME
+from swarmlab.plugin.hosting.queues.job_placer import TurnReport
+from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, PLACES, QUEUED, STOPPED
+from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
+from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,
     why_no_room,
 )
-from swarmlab.manager.scheduler.queue.turn_draft import TurnDraft
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import UNKNOWN_RUN_TIME
-from swarmlab.plugin.hosting.job_placer import TurnReport
+from swarmlab.scheduling.scheduler.queue.turn_draft import TurnDraft
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 def describe_places(

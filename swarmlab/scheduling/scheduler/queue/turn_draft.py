@@ -20,24 +20,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.job_labels import preemption_times
-from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
-from swarmlab.manager.scheduler.filters import allowed_nodes, suitable_nodes
-from swarmlab.manager.scheduler.gangs import plan_with_gangs
-from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.queue.job_plans import (
-    JobPlan,
-    can_start,
-    register_groups,
-    reserved_nodes,
-    tasks_on_nodes,
-)
-from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_units, to_node_units
-from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.job_placer import (
+from swarmlab.plugin.hosting.queues.job_placer import (
     ClusterPlacer,
     JobAttempts,
     RunFacts,
@@ -47,6 +32,21 @@ from swarmlab.plugin.hosting.job_placer import (
     spare_victims,
 )
 from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
+from swarmlab.scheduling.facts.job_labels import preemption_times
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
+from swarmlab.scheduling.scheduler.filters import allowed_nodes, suitable_nodes
+from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
+from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
+from swarmlab.scheduling.scheduler.queue.job_plans import (
+    JobPlan,
+    can_start,
+    register_groups,
+    reserved_nodes,
+    tasks_on_nodes,
+)
+from swarmlab.scheduling.scheduler.queue.node_units import free_units, to_held_units, to_node_units
+from swarmlab.scheduling.scheduler.room import ShapeRefusals, must_displace
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)

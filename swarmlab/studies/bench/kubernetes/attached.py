@@ -10,9 +10,10 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.kubernetes.control_plane import PATIENCE_SECONDS, SWARMLAB, BenchPlane
-from swarmlab.bench.kubernetes.manifests import (
+from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.kubernetes.control_plane import PATIENCE_SECONDS, SWARMLAB, BenchPlane
+from swarmlab.studies.bench.kubernetes.manifests import (
     PLAIN,
     Manifest,
     format_time,
@@ -22,8 +23,7 @@ from swarmlab.bench.kubernetes.manifests import (
     node_name,
     to_running,
 )
-from swarmlab.bench.process_usage import read_cpu_seconds, read_memory_bytes
-from swarmlab.edges.grpc.client import Client
+from swarmlab.studies.bench.process_usage import read_cpu_seconds, read_memory_bytes
 
 #: A kubelet writes an unchanged status at this interval (`nodeStatusReportFrequency`). Between two, it renews a Lease,
 #: which swarmlab does not follow.

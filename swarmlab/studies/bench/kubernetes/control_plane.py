@@ -15,14 +15,14 @@ import aiohttp
 import msgspec
 
 from swarmlab import api
-from swarmlab.bench.kubernetes.manifests import Manifest
-from swarmlab.bench.process_usage import read_cpu_seconds
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, connect_kubernetes
 from swarmlab.edges.kubernetes.local_plane import API_SERVER, ETCD, SCHEDULER, ControlPlanePrograms, start_guard
 from swarmlab.edges.process_table import stat_of
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.edges.stacked_context import StackedContext
-from swarmlab.executors.task_ports import free_port
+from swarmlab.own_cluster.executors.task_ports import free_port
+from swarmlab.studies.bench.kubernetes.manifests import Manifest
+from swarmlab.studies.bench.process_usage import read_cpu_seconds
 
 SWARMLAB = "swarmlab"
 #: The programs that the benchmarks need.

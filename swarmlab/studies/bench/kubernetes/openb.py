@@ -12,14 +12,14 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.kubernetes.control_plane import SWARMLAB, BenchPlane
-from swarmlab.bench.kubernetes.manifests import GPU, NAMESPACE, PLAIN, Manifest, format_time, make_node
-from swarmlab.bench.kubernetes.placing import BINDING
-from swarmlab.bench.kubernetes.pod_watch import PodWatch
-from swarmlab.bench.kubernetes.rule_check import count_broken_rules
 from swarmlab.edges.kubernetes.local_plane import SCHEDULER
-from swarmlab.traces.formats.openb import OpenbTask, read_machines, read_tasks
+from swarmlab.laboratory.traces.formats.openb import OpenbTask, read_machines, read_tasks
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.kubernetes.control_plane import SWARMLAB, BenchPlane
+from swarmlab.studies.bench.kubernetes.manifests import GPU, NAMESPACE, PLAIN, Manifest, format_time, make_node
+from swarmlab.studies.bench.kubernetes.placing import BINDING
+from swarmlab.studies.bench.kubernetes.pod_watch import PodWatch
+from swarmlab.studies.bench.kubernetes.rule_check import count_broken_rules
 
 _RESOURCES = [{"name": name, "weight": 1} for name in ("cpu", "memory")]
 _MOST_ALLOCATED = {"type": "MostAllocated", "resources": [*_RESOURCES, {"name": GPU, "weight": 15}]}

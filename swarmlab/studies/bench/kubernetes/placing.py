@@ -9,12 +9,12 @@ from typing import Any
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.kubernetes.control_plane import SWARMLAB, BenchPlane
-from swarmlab.bench.kubernetes.manifests import RULES, ZONES, Manifest, format_time, make_nodes, make_workloads
-from swarmlab.bench.kubernetes.pod_watch import PodWatch
-from swarmlab.bench.kubernetes.rule_check import count_broken_rules
 from swarmlab.edges.kubernetes.local_plane import SCHEDULER
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.kubernetes.control_plane import SWARMLAB, BenchPlane
+from swarmlab.studies.bench.kubernetes.manifests import RULES, ZONES, Manifest, format_time, make_nodes, make_workloads
+from swarmlab.studies.bench.kubernetes.pod_watch import PodWatch
+from swarmlab.studies.bench.kubernetes.rule_check import count_broken_rules
 
 BINDING, HINTS = "binding", "hints"
 #: {who places: the fields with which a pod selects it}

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack, aclosing
 
 import msgspec
 
-from swarmlab.bench.kubernetes.control_plane import BenchPlane
 from swarmlab.edges.kubernetes import ListPage, WatchBatch
 from swarmlab.edges.loop_driver import cancel_and_wait
 from swarmlab.edges.stacked_context import StackedContext
+from swarmlab.studies.bench.kubernetes.control_plane import BenchPlane
 
 
 class _WatchedPart(msgspec.Struct, rename="camel"):

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from swarmlab.bench.kubernetes.manifests import ANTI_AFFINITY, SPREAD, ZONE, Manifest
+from swarmlab.studies.bench.kubernetes.manifests import ANTI_AFFINITY, SPREAD, ZONE, Manifest
 
 _UNITS = {"m": 1, "Mi": 1000 << 20, "Gi": 1000 << 30, "": 1000}
 

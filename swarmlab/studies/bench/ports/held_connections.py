@@ -11,8 +11,8 @@ import socket
 import sys
 import time
 
-from swarmlab.bench.ports.connection_load import END, REQUEST, split_address
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.studies.bench.ports.connection_load import END, REQUEST, split_address
 
 #: Time for a connection, and for an answer.
 _TIMEOUT_SECONDS = 10.0

@@ -12,15 +12,15 @@ from functools import partial
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.host_node import SWARMLAB
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts, missing_tools
-from swarmlab.bench.ports.hosts_capacity import measure_capacity
-from swarmlab.bench.ports.hosts_clients import measure_clients, measure_datagrams
-from swarmlab.bench.ports.hosts_cluster import CLIENTS, MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
-from swarmlab.bench.ports.hosts_streams import measure_streams
-from swarmlab.bench.ports.outages import Outage, SentRequest, count_requests, record_outage, summarize_requests
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.host_node import SWARMLAB
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts, missing_tools
+from swarmlab.studies.bench.ports.hosts_capacity import measure_capacity
+from swarmlab.studies.bench.ports.hosts_clients import measure_clients, measure_datagrams
+from swarmlab.studies.bench.ports.hosts_cluster import CLIENTS, MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
+from swarmlab.studies.bench.ports.hosts_streams import measure_streams
+from swarmlab.studies.bench.ports.outages import Outage, SentRequest, count_requests, record_outage, summarize_requests
 
 #: Not events, but measurements of the relays alone.
 _MEASUREMENTS = ("clients", "datagrams", "capacity", "streams")

@@ -14,12 +14,12 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.polling import wait_until
-from swarmlab.bench.ports.connection_load import split_address
-from swarmlab.bench.ports.hosts import find_tool
-from swarmlab.bench.ports.hosts_cluster import MANAGERS, SERVER, WORKERS, PortsHarness
-from swarmlab.bench.ports.request_bench import FULL_CLIENTS, client_program
-from swarmlab.bench.process_usage import processor_seconds
+from swarmlab.studies.bench.polling import wait_until
+from swarmlab.studies.bench.ports.connection_load import split_address
+from swarmlab.studies.bench.ports.hosts import find_tool
+from swarmlab.studies.bench.ports.hosts_cluster import MANAGERS, SERVER, WORKERS, PortsHarness
+from swarmlab.studies.bench.ports.request_bench import FULL_CLIENTS, client_program
+from swarmlab.studies.bench.process_usage import processor_seconds
 
 _ENTRY, _EXIT = MANAGERS[0], WORKERS[0]
 _SERVICE, _TASKS = "capacity", 2

@@ -9,12 +9,12 @@ from itertools import pairwise
 from statistics import median
 from typing import Any
 
-from swarmlab.bench.latency import latencies
-from swarmlab.bench.polling import wait_until
-from swarmlab.bench.ports.connection_load import split_address
-from swarmlab.bench.ports.hosts_cluster import MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
-from swarmlab.bench.ports.outages import count_requests
-from swarmlab.bench.process_usage import processor_seconds
+from swarmlab.studies.bench.latency import latencies
+from swarmlab.studies.bench.polling import wait_until
+from swarmlab.studies.bench.ports.connection_load import split_address
+from swarmlab.studies.bench.ports.hosts_cluster import MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
+from swarmlab.studies.bench.ports.outages import count_requests
+from swarmlab.studies.bench.process_usage import processor_seconds
 
 #: Measurements of each kind. The kinds have turns.
 _ROUNDS = 5

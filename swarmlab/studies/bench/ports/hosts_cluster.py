@@ -12,12 +12,12 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.bench.node_cluster import NodeCluster
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.hosts import NetworkHost, NetworkHosts
-from swarmlab.bench.ports.outages import SentRequest
-from swarmlab.bench.process_usage import processor_seconds
-from swarmlab.process.message_socket import MessageSocket, time_limit
+from swarmlab.framework.process.message_socket import MessageSocket, time_limit
+from swarmlab.studies.bench.node_cluster import NodeCluster
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts
+from swarmlab.studies.bench.ports.outages import SentRequest
+from swarmlab.studies.bench.process_usage import processor_seconds
 
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
 NODES = (*MANAGERS, *WORKERS)

@@ -10,9 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from swarmlab.bench.polling import STEP_SECONDS, wait_until
-from swarmlab.bench.ports.hosts import NetworkHost
-from swarmlab.bench.ports.hosts_cluster import (
+from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
+from swarmlab.studies.bench.ports.hosts import NetworkHost
+from swarmlab.studies.bench.ports.hosts_cluster import (
     CLIENTS,
     MANAGERS,
     WORKERS,
@@ -20,7 +20,7 @@ from swarmlab.bench.ports.hosts_cluster import (
     receive_result,
     start_clients,
 )
-from swarmlab.bench.ports.stream_client import LARGE_FILE, SMALL_FILE
+from swarmlab.studies.bench.ports.stream_client import LARGE_FILE, SMALL_FILE
 
 _CLIENT = str(Path(__file__).with_name("stream_client.py"))
 #: Programs of the tasks. The first one serves the directory that follows it.

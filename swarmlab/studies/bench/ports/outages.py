@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.bench.latency import latencies
+from swarmlab.studies.bench.latency import latencies
 
 #: A node that has returned answers after this time at the latest.
 RETURN_SECONDS = 3.0

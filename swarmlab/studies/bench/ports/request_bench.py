@@ -13,14 +13,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.bench.cluster import ProgressCallback
-from swarmlab.bench.processes import lower_priority
-from swarmlab.executors.task_ports import free_port
-from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.manager.controlapi import create_service, update_node, update_service
-from swarmlab.manager.rebalancer import configure
-from swarmlab.process.message_stream import RunningProgram
-from swarmlab.process.owned_process import Program
+from swarmlab.control_plane.manager.controlapi import create_service, update_node, update_service
+from swarmlab.framework.process.message_stream import RunningProgram
+from swarmlab.framework.process.owned_process import Program
+from swarmlab.own_cluster.executors.task_ports import free_port
+from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.scheduling.rebalancer import configure
+from swarmlab.studies.bench.cluster import ProgressCallback
+from swarmlab.studies.bench.processes import lower_priority
 
 EVENTS = ("rebalance", "update", "drain", "loss")
 #: Clients, and the requests of each connection, as browsers and proxies keep theirs for a while.

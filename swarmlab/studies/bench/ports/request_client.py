@@ -17,7 +17,7 @@ from typing import Any, cast
 
 import uvloop
 
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 END = b"\r\n\r\nok\n"

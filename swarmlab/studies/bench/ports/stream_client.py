@@ -16,7 +16,7 @@ from collections.abc import Awaitable
 
 import aiohttp
 
-from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 #: Names of the files on the web server.
 SMALL_FILE, LARGE_FILE = "small", "large"

@@ -6,9 +6,15 @@ Gives: feasible assignments with their exact costs.
 Never: opens a file, reads a clock, or reports an assignment as feasible that the solution checker would reject.
 """
 
-from swarmlab.reproduce.roadef.instance import Instance, Ints64, assignment_text, parse_assignment, parse_instance
-from swarmlab.reproduce.roadef.search import Search
-from swarmlab.reproduce.roadef.solution_checker import Cost, cost_of, violations
+from swarmlab.studies.reproduce.roadef.instance import (
+    Instance,
+    Ints64,
+    assignment_text,
+    parse_assignment,
+    parse_instance,
+)
+from swarmlab.studies.reproduce.roadef.search import Search
+from swarmlab.studies.reproduce.roadef.solution_checker import Cost, cost_of, violations
 
 __all__ = [
     "Cost",

@@ -11,7 +11,7 @@ of it, and a negative amount costs.
 
 from typing import NamedTuple
 
-from swarmlab.reproduce.roadef.compiled import Ints, Rows, called, compiled, inlined
+from swarmlab.studies.reproduce.roadef.compiled import Ints, Rows, called, compiled, inlined
 
 # Indexes in `KernelArrays.numbers`.
 MACHINES, PROCESSES, LOCATIONS, NEIGHBORHOODS, SERVICE_WEIGHT, MACHINE_WEIGHT = range(6)

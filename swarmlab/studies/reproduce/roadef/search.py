@@ -10,9 +10,9 @@ import math
 
 import numpy as np
 
-from swarmlab.component import derived_rng
-from swarmlab.reproduce.roadef.instance import Instance, Ints64
-from swarmlab.reproduce.roadef.state import SearchState
+from swarmlab.framework.component import derived_rng
+from swarmlab.studies.reproduce.roadef.instance import Instance, Ints64
+from swarmlab.studies.reproduce.roadef.state import SearchState
 
 #: Shares of the budget. A short annealing without overfull machines comes first, so that an early stop has a result.
 #: The final improvement begins at POLISH.

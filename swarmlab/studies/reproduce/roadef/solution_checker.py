@@ -6,7 +6,7 @@ from itertools import islice
 import numpy as np
 
 from swarmlab import api
-from swarmlab.reproduce.roadef.instance import Instance, Ints64
+from swarmlab.studies.reproduce.roadef.instance import Instance, Ints64
 
 
 class Cost(api.Value, frozen=True, kw_only=True):

@@ -5,10 +5,10 @@ import random
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.reproduce.roadef import kernel
-from swarmlab.reproduce.roadef.compiled import Ints, row, rows
-from swarmlab.reproduce.roadef.instance import Instance, Ints64
-from swarmlab.reproduce.roadef.solution_checker import cost_of
+from swarmlab.studies.reproduce.roadef import kernel
+from swarmlab.studies.reproduce.roadef.compiled import Ints, row, rows
+from swarmlab.studies.reproduce.roadef.instance import Instance, Ints64
+from swarmlab.studies.reproduce.roadef.solution_checker import cost_of
 
 #: Denominator of prices: one unit of load.
 PRICE_UNIT = 1 << kernel.PRICE_BITS

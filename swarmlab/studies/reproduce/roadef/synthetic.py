@@ -4,7 +4,7 @@ import random
 
 import numpy as np
 
-from swarmlab.reproduce.roadef.instance import Instance, Ints64
+from swarmlab.studies.reproduce.roadef.instance import Instance, Ints64
 
 
 def synthetic_instance(

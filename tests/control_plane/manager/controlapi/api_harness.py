@@ -4,7 +4,7 @@ import random
 from typing import Any, TypeVar
 
 from swarmlab import api
-from swarmlab.store import EMPTY, apply
+from swarmlab.framework.store import EMPTY, apply
 
 T = TypeVar("T")
 

@@ -25,7 +25,7 @@ from swarmlab.api import (
     TaskState,
     TaskStatus,
 )
-from swarmlab.manager.controlapi import attach_network, detach_network
+from swarmlab.control_plane.manager.controlapi import attach_network, detach_network
 
 N1, N2 = NodeId("n1"), NodeId("n2")
 

@@ -36,8 +36,8 @@ from swarmlab.api import (
     Update,
 )
 from swarmlab.api.defaults import CLUSTER
+from swarmlab.control_plane.manager.controlapi import get_cluster, list_clusters, update_cluster
 from swarmlab.edges.tls.x509 import cross_sign, make_root
-from swarmlab.manager.controlapi import get_cluster, list_clusters, update_cluster
 
 PLAIN = cluster().spec
 NONE = KeyRotation()

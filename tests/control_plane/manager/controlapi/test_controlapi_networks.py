@@ -27,7 +27,7 @@ from swarmlab.api import (
     TaskSpec,
     TaskState,
 )
-from swarmlab.manager.controlapi import create_network, get_object, list_networks, remove_network
+from swarmlab.control_plane.manager.controlapi import create_network, get_object, list_networks, remove_network
 
 
 def network(name: str = "back", labels: dict[str, str] | None = None, **more: object) -> NetworkSpec:

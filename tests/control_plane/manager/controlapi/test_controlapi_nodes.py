@@ -35,7 +35,7 @@ from swarmlab.api import (
     Reachability,
     Update,
 )
-from swarmlab.manager.controlapi import get_node, list_nodes, remove_node, update_node
+from swarmlab.control_plane.manager.controlapi import get_node, list_nodes, remove_node, update_node
 
 DAY = 24 * 3600 * 1_000_000_000
 

@@ -25,7 +25,7 @@ from swarmlab.api import (
     ServiceId,
     TaskSpec,
 )
-from swarmlab.manager.controlapi import (
+from swarmlab.control_plane.manager.controlapi import (
     create_config,
     create_secret,
     get_object,

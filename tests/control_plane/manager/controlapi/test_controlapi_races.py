@@ -4,8 +4,8 @@ import pytest
 from api_harness import ApiHarness, spec
 
 from swarmlab import api
-from swarmlab.manager.controlapi import resources, services
-from swarmlab.store import apply
+from swarmlab.control_plane.manager.controlapi import resources, services
+from swarmlab.framework.store import apply
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,13 @@ from api_harness import ApiHarness, spec, task
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.controlapi import remove_config, remove_network, remove_secret, remove_service, update_service
+from swarmlab.control_plane.manager.controlapi import (
+    remove_config,
+    remove_network,
+    remove_secret,
+    remove_service,
+    update_service,
+)
 
 FILE = api.FileTarget(name="file")
 

@@ -15,7 +15,7 @@ from swarmlab.api import (
     Precondition,
     Resource,
 )
-from swarmlab.manager.controlapi import (
+from swarmlab.control_plane.manager.controlapi import (
     create_extension,
     create_resource,
     get_object,

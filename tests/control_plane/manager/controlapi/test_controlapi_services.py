@@ -55,7 +55,7 @@ from swarmlab.api import (
     UpdateStatus,
     Version,
 )
-from swarmlab.manager.controlapi import (
+from swarmlab.control_plane.manager.controlapi import (
     create_service,
     get_service,
     list_service_statuses,
@@ -64,7 +64,7 @@ from swarmlab.manager.controlapi import (
     scale_service,
     update_service,
 )
-from swarmlab.manager.controlapi.services import MOST_TASKS
+from swarmlab.control_plane.manager.controlapi.services import MOST_TASKS
 
 
 def created(harness: ApiHarness, wanted: ServiceSpec) -> Service:

@@ -17,7 +17,7 @@ from swarmlab.api import (
     TaskState,
     Version,
 )
-from swarmlab.manager.controlapi import get_object, list_tasks, remove_task
+from swarmlab.control_plane.manager.controlapi import get_object, list_tasks, remove_task
 
 NGINX = TaskSpec(container=ContainerSpec(image="nginx"))
 

@@ -22,7 +22,13 @@ from swarmlab.api import (
     VolumePublishStatus,
     VolumeSpec,
 )
-from swarmlab.manager.controlapi import create_volume, get_object, list_volumes, remove_volume, update_volume
+from swarmlab.control_plane.manager.controlapi import (
+    create_volume,
+    get_object,
+    list_volumes,
+    remove_volume,
+    update_volume,
+)
 
 GOOD = VolumeSpec(
     annotations=Annotations("data"), driver=Driver("csi"), access_mode=VolumeAccessMode(mount=MountVolume())

@@ -39,7 +39,7 @@ from swarmlab.api import (
     generic_amount,
 )
 from swarmlab.api.networks import PROCESS_NETWORK
-from swarmlab.manager.controlapi import service_warnings
+from swarmlab.control_plane.manager.controlapi import service_warnings
 
 GIB = 1024**3
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 import swarmlab
 from swarmlab import api
 from swarmlab.api.nodes import PROCESS_ENGINE
-from swarmlab.manager import controlapi
+from swarmlab.control_plane.manager import controlapi
 from swarmlab.settings import SERVICE_SETTINGS, ServiceSetting
 
 ROOT = Path(swarmlab.__file__).parent

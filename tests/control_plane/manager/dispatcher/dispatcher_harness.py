@@ -7,7 +7,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
+from swarmlab.control_plane.manager.dispatcher import Dispatcher, ManagersChanged, ProcessStalled
+from swarmlab.control_plane.manager.route_distributor import RouteDistributor
+from swarmlab.framework.component import (
     CancelTimer,
     ComponentRunner,
     Disconnected,
@@ -19,9 +21,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.manager.dispatcher import Dispatcher, ManagersChanged, ProcessStalled
-from swarmlab.manager.route_distributor import RouteDistributor
-from swarmlab.store import BecameLeader, Committed, Entry, ProposalResult, Store
+from swarmlab.framework.store import BecameLeader, Committed, Entry, ProposalResult, Store
 from swarmlab.testing import Timers, VirtualClock
 
 ERRORS = {

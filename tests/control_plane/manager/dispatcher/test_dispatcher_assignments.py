@@ -30,7 +30,7 @@ from swarmlab.api import (
     is_dead,
     secrets_of,
 )
-from swarmlab.manager.dispatcher.assignments import (
+from swarmlab.control_plane.manager.dispatcher.assignments import (
     BATCH_CHANGES,
     BATCH_LONGEST,
     BATCH_QUIET,
@@ -38,7 +38,7 @@ from swarmlab.manager.dispatcher.assignments import (
     IncrementalAssignments,
     concerns_agent,
 )
-from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.framework.store import EMPTY, Snapshot, apply
 
 N1 = NodeId("n1")
 NUMBERS = st.integers(0, 2)

@@ -37,7 +37,9 @@ from swarmlab.api import (
     Version,
     seconds,
 )
-from swarmlab.component import (
+from swarmlab.control_plane.manager.dispatcher import Dispatcher
+from swarmlab.control_plane.manager.dispatcher.assignments import NodeStatusUpdate, StatusBatch
+from swarmlab.framework.component import (
     DELAY_TIMER,
     Disconnected,
     Effect,
@@ -49,9 +51,7 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.manager.dispatcher import Dispatcher
-from swarmlab.manager.dispatcher.assignments import NodeStatusUpdate, StatusBatch
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 from swarmlab.testing import START, a_view
 
 N1 = NodeId("n1")

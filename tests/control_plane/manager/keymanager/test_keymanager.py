@@ -19,9 +19,9 @@ from swarmlab.api import (
     Update,
 )
 from swarmlab.api.objects import Network
-from swarmlab.component import Effect, Event, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.keymanager import ROTATION, SUBSYSTEMS, KeyManager
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.control_plane.manager.keymanager import ROTATION, SUBSYSTEMS, KeyManager
+from swarmlab.framework.component import Effect, Event, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 
 
 @dataclass

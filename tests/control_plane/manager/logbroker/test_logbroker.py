@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Disconnected, Event, Received, Send
-from swarmlab.manager.logbroker import LogBroker
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.control_plane.manager.logbroker import LogBroker
+from swarmlab.framework.component import Disconnected, Event, Received, Send
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 
 WEB = api.LogSelector(service_ids=(api.ServiceId("web"),))
 FOLLOW = api.LogSubscriptionOptions(follow=True)

@@ -3,15 +3,15 @@
 from pathlib import Path
 
 from swarmlab.api import Instant, ProposalDropped, ProposalUnknown, seconds
-from swarmlab.component import derived_rng
-from swarmlab.manager.meter import ManagerMeter
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.manager.scheduler import Scheduler
-from swarmlab.metrics.registry import Distribution
+from swarmlab.control_plane.manager.meter import ManagerMeter
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.metrics.registry import Distribution
 from swarmlab.plugin import Host
+from swarmlab.scheduling.rebalancer import Rebalancer
+from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.sim import SimCluster, run_scenario
 
-REJOIN = Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml"
+REJOIN = Path(__file__).resolve().parents[4] / "examples" / "scenarios" / "rejoin.yml"
 
 
 def create_meter() -> ManagerMeter:

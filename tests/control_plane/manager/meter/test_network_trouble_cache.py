@@ -6,10 +6,10 @@ import pytest
 from overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
-from swarmlab.manager.meter import ManagerMeter, NetworkTroubleCache
-from swarmlab.manager.rebalancer import Rebalancer
-from swarmlab.metrics.catalogue import MOST_NETWORK_TROUBLES
-from swarmlab.store import BecameLeader, Snapshot
+from swarmlab.control_plane.manager.meter import ManagerMeter, NetworkTroubleCache
+from swarmlab.framework.metrics.catalogue import MOST_NETWORK_TROUBLES
+from swarmlab.framework.store import BecameLeader, Snapshot
+from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.testing import SchedulerHarness, a_view
 
 

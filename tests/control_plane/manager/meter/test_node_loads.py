@@ -3,11 +3,11 @@
 from collections.abc import Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.manager.meter import NodeLoads
-from swarmlab.manager.meter.node_loads import ARM_NODES, ARM_SERVICES
-from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
-from swarmlab.metrics.arm_sample import ArmSample
-from swarmlab.store import ImmediateProposer, Store
+from swarmlab.control_plane.manager.meter import NodeLoads
+from swarmlab.control_plane.manager.meter.node_loads import ARM_NODES, ARM_SERVICES
+from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.framework.store import ImmediateProposer, Store
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 
 
 def a_node(key: str, name: str, state: api.NodeState = api.NodeState.READY) -> api.Node:

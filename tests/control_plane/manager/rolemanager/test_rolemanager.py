@@ -25,9 +25,9 @@ from swarmlab.api import (
     Update,
     seconds,
 )
-from swarmlab.component import RETRY_TIMER, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
-from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Store
+from swarmlab.control_plane.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
+from swarmlab.framework.component import RETRY_TIMER, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Store
 
 MANAGER, WORKER = NodeRole.MANAGER, NodeRole.WORKER
 NOW = Instant(1_000)

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.route_distributor import RouteTable
-from swarmlab.store import Committed, ImmediateProposer, Store
+from swarmlab.control_plane.manager.route_distributor import RouteTable
+from swarmlab.framework.store import Committed, ImmediateProposer, Store
 from swarmlab.testing import a_node, a_service, a_task
 
 TCP = api.PortProtocol.TCP

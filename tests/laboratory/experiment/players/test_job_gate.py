@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from command_line import run_command
 
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import SECOND, hookimpl
 
 HEAD = "job,arrival,lifetime,requested,cpus,count,dependencies,array,throttle,cancel_after"
@@ -119,5 +119,5 @@ def test_a_queue_that_lets_jobs_be_cancelled_is_worse(tmp_path):
 
 def test_critical_path_first_needs_only_the_time_of_the_longest_chain(tmp_path):
     rows = [f"{job},0,100,100,2,1,{needs},,," for job, needs in zip("xyzabc", ("", "", "", "", "a", "b"), strict=True)]
-    policy = str(Path(__file__).parents[3] / "examples/policies/critical_path.py")
+    policy = str(Path(__file__).parents[4] / "examples/policies/critical_path.py")
     assert [run_rows(tmp_path, rows, queue).metrics["makespan_seconds"] for queue in ("fcfs", policy)] == [400, 300]

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.experiment.python_run import run_workload
-from swarmlab.traces.sources import open_trace
+from swarmlab.laboratory.python_run import run_workload
+from swarmlab.laboratory.traces.sources import open_trace
 
 HEADER = "JobID|Submit|Elapsed|NNodes|AllocCPUS|AllocTRES"
 #: Jobs of four nodes: with equal tasks, with GPUs that cannot be divided evenly, and a heterogeneous one.

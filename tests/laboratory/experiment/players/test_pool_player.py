@@ -11,13 +11,13 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
-from swarmlab.experiment.measures import ADVISORY
-from swarmlab.experiment.players import player
-from swarmlab.experiment.players.pool_player import POOL_STRATEGIES
-from swarmlab.experiment.runs import CandidateLimits, Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.players import player
+from swarmlab.laboratory.experiment.players.pool_player import POOL_STRATEGIES
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.sources import as_pool
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.traces.sources import as_pool
 
 POOL = "1x8cpu/16GiB/gpu=4"
 LOG = "; MaxNodes: 5040\n; MaxProcs: 80640\n" + "".join(
@@ -129,7 +129,7 @@ def test_shipped_queues_decide_and_measure_as_on_the_whole_cluster(seed, queue, 
 
 @pytest.mark.search(3)
 def test_a_random_queue_in_its_process_decides_as_on_the_whole_cluster(seed, tmp_path, whole_runs, monkeypatch):
-    monkeypatch.setattr("swarmlab.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
     run = Run(
         workload=write_jobs(tmp_path, random.Random(seed)),
         cluster=POOL,
@@ -171,7 +171,7 @@ def test_a_queue_sees_the_same_node_as_on_the_whole_cluster(seed, tmp_path, whol
 @pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 2)], ids=["pool", "nodes"])
 def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, monkeypatch):
     """The log shows that each job runs whole and for its lifetime. Jobs that never do are counted in a note."""
-    monkeypatch.setattr("swarmlab.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
     workload = write_jobs(tmp_path, random.Random(seed), count=count)
     options = {"mine.seed": str(seed), "mine.hostile": "true", "mine.last": str([99, 20, 20, 99][seed % 4])}
     run = Run(

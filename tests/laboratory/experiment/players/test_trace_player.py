@@ -19,15 +19,15 @@ from swarmlab.api import (
     Task,
     seconds,
 )
-from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.experiment.players.trace_objects import task_spec
-from swarmlab.experiment.players.trace_player import TracePlayer
-from swarmlab.manager.virtual_cluster import found_virtual_cluster
+from swarmlab.control_plane.virtual.virtual_cluster import found_virtual_cluster
+from swarmlab.framework.component import derived_rng
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.players.trace_objects import task_spec
+from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.sim import ExecutorModel, SimCluster, SimClusterConfig, TaskModel
-from swarmlab.store import Committed
-from swarmlab.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 
 CPU, MIB = 10**9, 1 << 20
 MACHINE = Resources(4 * CPU, 4096 * MIB)
@@ -116,7 +116,7 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
     # tasks that wait for each other, until an end falls on the other side of an arrival. So both get almost none.
     at_once = RandomDuration(median=Duration(0))
     tasks = ExecutorModel(default=TaskModel(prepare=at_once, start=at_once, stop=at_once))
-    monkeypatch.setattr("swarmlab.manager.virtual_cluster.STEP_DELAY", seconds(0.005))
+    monkeypatch.setattr("swarmlab.control_plane.virtual.virtual_cluster.STEP_DELAY", seconds(0.005))
     trace = a_trace(seed)
     cluster = SimCluster(
         SimClusterConfig(seed=3, tasks=tasks), Host.load(strategy, with_default_plugins(()), strict=True)
@@ -153,7 +153,7 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
     cluster.subscribe(on_commit)
     TracePlayer(trace, specs, ClusterAdapter(cluster), ids).run_until(end)  # type: ignore[arg-type]
     # The full cluster counts the silence of a machine from its last heartbeat, up to 5 s before the failure.
-    monkeypatch.setattr("swarmlab.manager.virtual_cluster.LOST_AFTER", lost_at[0] - trace.events[0].at)
+    monkeypatch.setattr("swarmlab.control_plane.virtual.virtual_cluster.LOST_AFTER", lost_at[0] - trace.events[0].at)
     TracePlayer(trace, specs, control_plane, ids).run_until(end)
     assert len(in_control_plane) > 50
     assert in_control_plane == in_cluster

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab.api import GenericResource, InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
-from swarmlab.traces.formats.docker_swarm import trace_from_api
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
+from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
 
 REAL = find_data()
 S = 10**9

@@ -10,17 +10,17 @@ import yaml
 from pod_cluster import apart, term
 
 from swarmlab.api import InvalidSpec, NodeId, Resources, Service, ServiceId, generic_amount
-from swarmlab.experiment.players.trace_objects import node_of, service_spec
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.constraint import Constraints
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import TaskKind, Trace
+from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.formats.csv_format import read_csv, write_csv
+from swarmlab.laboratory.traces.formats.docker_swarm import read_docker
+from swarmlab.laboratory.traces.formats.kubernetes import read_kubernetes
+from swarmlab.laboratory.traces.sources import is_scenario, open_trace
+from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.testing import SchedulerHarness
-from swarmlab.traces import TaskKind, Trace
-from swarmlab.traces.column_names import TableSettings
-from swarmlab.traces.formats.csv_format import read_csv, write_csv
-from swarmlab.traces.formats.docker_swarm import read_docker
-from swarmlab.traces.formats.kubernetes import read_kubernetes
-from swarmlab.traces.sources import is_scenario, open_trace
 
 GIB = 1 << 30
 

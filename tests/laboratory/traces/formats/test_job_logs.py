@@ -10,10 +10,10 @@ import pytest
 
 from swarmlab.api import InvalidSpec, Resources, generic_amount
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.traces import Trace
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
 
 REAL = find_data()
 S = 10**9
@@ -334,7 +334,7 @@ def test_azure_vmtable_has_deployments(tmp_path: Path) -> None:
 
 
 def test_thin_reads_whole_jobs_and_little_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("swarmlab.traces.tables.CHUNK", 200)
+    monkeypatch.setattr("swarmlab.laboratory.traces.tables.CHUNK", 200)
     file = tmp_path / "jobs.csv.gz"
     rows = "".join(f"{job},{job},1\n{job},{job},2\n" for job in range(3000))
     file.write_bytes(gzip.compress(f"batch,arrival,cpus\n{rows}".encode()))

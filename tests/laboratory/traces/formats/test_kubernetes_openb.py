@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 OPENB = find_data() / "openb"
 ALIBABA = "alibabacloud.com/gpu-"

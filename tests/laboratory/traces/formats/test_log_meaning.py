@@ -10,13 +10,13 @@ import pytest
 
 from swarmlab import api
 from swarmlab.api import InvalidSpec
-from swarmlab.traces import Trace
-from swarmlab.traces.detail_columns import DETAIL_COLUMNS
-from swarmlab.traces.formats.csv_format import write_csv
-from swarmlab.traces.formats.json_format import write_json
-from swarmlab.traces.formats.slurm import COMMAND
-from swarmlab.traces.sources import open_trace
-from swarmlab.traces.trace import amounts, job_bounds, report_notes
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS
+from swarmlab.laboratory.traces.formats.csv_format import write_csv
+from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.formats.slurm import COMMAND
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.trace import amounts, job_bounds, report_notes
 
 S = 10**9
 Read = Callable[..., Trace]
@@ -182,7 +182,7 @@ def test_unused_columns_that_matter_have_a_note(column: str, harmless: str, cell
 
 
 def test_the_manual_has_the_command_of_the_messages() -> None:
-    page = Path(__file__).parents[3] / "docs/laboratory/workloads.md"
+    page = Path(__file__).parents[4] / "docs/laboratory/workloads.md"
     assert set(COMMAND.split()) <= set(page.read_text().split())
 
 

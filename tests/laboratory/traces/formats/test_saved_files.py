@@ -12,13 +12,13 @@ import pytest
 from swarmlab.api import Duration, Instant, InvalidSpec, Resources, generic_amount
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
+from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotStart, encode_frame
 from swarmlab.edges.disk.recording import RecordingFile
-from swarmlab.experiment.runs import Run
-from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.recording.frames import RecordingEnd, SnapshotStart, encode_frame
-from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.formats.recording_trace import read_recording
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.formats.recording_trace import read_recording
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
 
 S = 10**9
 
@@ -281,7 +281,7 @@ def test_too_little_memory_is_one_line(tmp_path: Path, monkeypatch: pytest.Monke
     def fail(*_: object, **__: object) -> None:
         raise MemoryError
 
-    monkeypatch.setattr("swarmlab.traces.formats.csv_format.read_table", fail)
+    monkeypatch.setattr("swarmlab.laboratory.traces.formats.csv_format.read_table", fail)
     with pytest.raises(
         InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*head -n 1000000 /.*table\.csv"
     ):

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from swarmlab import api
-from swarmlab.traces.formats.slurm_conf_text import expand_hosts
-from swarmlab.traces.sources import open_machines
-from swarmlab.traces.trace import amounts
+from swarmlab.laboratory.traces.formats.slurm_conf_text import expand_hosts
+from swarmlab.laboratory.traces.sources import open_machines
+from swarmlab.laboratory.traces.trace import amounts
 
 
 @pytest.fixture

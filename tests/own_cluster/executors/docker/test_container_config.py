@@ -51,13 +51,13 @@ from swarmlab.api import (
     VolumeOptions,
     seconds,
 )
-from swarmlab.executors.docker.container import container_config, port_status
-from swarmlab.executors.docker.networks import container_addresses, network_request
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.task_files import TaskFile
-from swarmlab.executors.task_ports import TASK_PORTS
-from swarmlab.executors.template import context
-from swarmlab.manager.allocator.networks import predefined_network
+from swarmlab.own_cluster.executors.docker.container import container_config, port_status
+from swarmlab.own_cluster.executors.docker.networks import container_addresses, network_request
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.task_files import TaskFile
+from swarmlab.own_cluster.executors.task_ports import TASK_PORTS
+from swarmlab.own_cluster.executors.template import context
+from swarmlab.scheduling.allocator.networks import predefined_network
 
 WEB = Annotations("web")
 FACTS = NodeFacts(node_id=NodeId("n1"), cluster="c1", hostname="host1")

@@ -15,7 +15,7 @@ from swarmlab.api import ExecutorError
 from swarmlab.edges.docker import engine_url
 from swarmlab.edges.docker.errors import EngineUnavailableError, rejection
 from swarmlab.edges.docker.streams import json_objects
-from swarmlab.executors.docker import ContainerEngine
+from swarmlab.own_cluster.executors.docker import ContainerEngine
 
 
 async def carry(behind: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

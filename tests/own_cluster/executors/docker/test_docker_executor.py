@@ -22,7 +22,6 @@ from executor_harness import (
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import ControllerOperation, Interrupt
 from swarmlab.api import (
     Annotations,
     Driver,
@@ -43,9 +42,10 @@ from swarmlab.api import (
     TmpfsOptions,
     Ulimit,
 )
-from swarmlab.executors.docker import ContainerEngine, containers
-from swarmlab.executors.docker import controller as controller_module
-from swarmlab.executors.docker.engine_events import TASK_LABEL
+from swarmlab.control_plane.agent.exec import ControllerOperation, Interrupt
+from swarmlab.own_cluster.executors.docker import ContainerEngine, containers
+from swarmlab.own_cluster.executors.docker import controller as controller_module
+from swarmlab.own_cluster.executors.docker.engine_events import TASK_LABEL
 
 pytestmark = pytest.mark.docker
 

@@ -20,13 +20,13 @@ from executor_harness import (
 )
 from waiting import PATIENCE_SECONDS, until, wait_until
 
-from swarmlab.agent.exec import ControllerOperation, Interrupt
 from swarmlab.api import (
     NodeId,
 )
-from swarmlab.executors.controller_driver import ControllerDriver
-from swarmlab.executors.docker import ContainerEngine, DockerExecutor
-from swarmlab.executors.node_facts import NodeFacts
+from swarmlab.control_plane.agent.exec import ControllerOperation, Interrupt
+from swarmlab.own_cluster.executors.controller_driver import ControllerDriver
+from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
 
 pytestmark = pytest.mark.docker
 

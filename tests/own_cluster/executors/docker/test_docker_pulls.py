@@ -11,12 +11,12 @@ from docker_registry import Registry, serving
 from executor_harness import LiveExecutorHarness, docker_harness
 from waiting import PATIENCE_SECONDS, until
 
-from swarmlab.agent.exec import ControllerOperation
 from swarmlab.api import ExecutorError
 from swarmlab.api.images import has_tag, is_pinned, registry_of
-from swarmlab.executors.docker import ContainerEngine
-from swarmlab.executors.docker import image_puller as pulls_module
-from swarmlab.executors.docker.image_puller import ImagePuller, pull_policy
+from swarmlab.control_plane.agent.exec import ControllerOperation
+from swarmlab.own_cluster.executors.docker import ContainerEngine
+from swarmlab.own_cluster.executors.docker import image_puller as pulls_module
+from swarmlab.own_cluster.executors.docker.image_puller import ImagePuller, pull_policy
 
 PREPARE = ControllerOperation.PREPARE
 

@@ -12,7 +12,6 @@ from certificates import make_certificates
 from executor_harness import LiveExecutorHarness, a_secret, secret_reference
 from mock_engine import MockEngine
 
-from swarmlab.agent.exec import ControllerOperation, Dependencies, TaskLogLine
 from swarmlab.api import (
     Driver,
     ExecutorError,
@@ -27,11 +26,12 @@ from swarmlab.api import (
     generic_amount,
     generic_unit,
 )
-from swarmlab.daemon.executors import choose_executor
+from swarmlab.control_plane.agent.exec import ControllerOperation, Dependencies, TaskLogLine
 from swarmlab.edges.docker import EngineAbsentError, address, check_engine
 from swarmlab.edges.docker.errors import rejection
-from swarmlab.executors.docker import ContainerEngine, DockerExecutor, image_puller
-from swarmlab.executors.docker.image_puller import ImagePuller
+from swarmlab.own_cluster.daemon.executors import choose_executor
+from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor, image_puller
+from swarmlab.own_cluster.executors.docker.image_puller import ImagePuller
 
 PREPARE = ControllerOperation.PREPARE
 IMAGE = "team/app:2"

@@ -15,7 +15,6 @@ from executor_harness import FOREVER, LiveExecutorHarness, process_harness, refu
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS, until
 
-from swarmlab.agent.exec import ControllerOperation, Dependencies
 from swarmlab.api import (
     DiscreteGenericResource,
     ExecutorError,
@@ -33,11 +32,12 @@ from swarmlab.api import (
     TaskId,
     Ulimit,
 )
+from swarmlab.control_plane.agent.exec import ControllerOperation, Dependencies
 from swarmlab.edges.loop_driver import LiveClock
 from swarmlab.edges.process_table import kill_all_of, stat_of
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.process import ProcessExecutor
-from swarmlab.executors.task_ports import TASK_PORTS, free_port
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.process import ProcessExecutor
+from swarmlab.own_cluster.executors.task_ports import TASK_PORTS, free_port
 
 PREPARE, START, WAIT = ControllerOperation.PREPARE, ControllerOperation.START, ControllerOperation.WAIT
 SHUTDOWN, REMOVE = ControllerOperation.SHUTDOWN, ControllerOperation.REMOVE

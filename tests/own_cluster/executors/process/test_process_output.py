@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.agent.exec import LogOptions, TaskLogLine
 from swarmlab.api import ExecutorError, Instant, LogStream
-from swarmlab.executors.process.task_output import LINE_BYTES, TaskOutput
+from swarmlab.control_plane.agent.exec import LogOptions, TaskLogLine
+from swarmlab.own_cluster.executors.process.task_output import LINE_BYTES, TaskOutput
 
 OUT, ERR = LogStream.LOG_STREAM_STDOUT, LogStream.LOG_STREAM_STDERR
 

@@ -10,8 +10,8 @@ import pytest
 
 from swarmlab.api import ContainerSpec, Platform, Task, TaskId, TaskSpec
 from swarmlab.edges.directories import PASSABLE, PRIVATE, create_directory
-from swarmlab.executors.process.launch_spec import TaskDirectories, can_enter, environment
-from swarmlab.executors.template import context
+from swarmlab.own_cluster.executors.process.launch_spec import TaskDirectories, can_enter, environment
+from swarmlab.own_cluster.executors.template import context
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root starts processes of other users")
 

@@ -4,11 +4,11 @@ import asyncio
 import sys
 from pathlib import Path
 
-from swarmlab.agent.exec import Dependencies
 from swarmlab.api import Annotations, ContainerSpec, NodeId, Task, TaskId, TaskSpec
+from swarmlab.control_plane.agent.exec import Dependencies
 from swarmlab.edges.loop_driver import LiveClock
-from swarmlab.executors.node_facts import NodeFacts
-from swarmlab.executors.process import ProcessExecutor
+from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.own_cluster.executors.process import ProcessExecutor
 
 
 async def main(base: str, cluster: str, node: str, *lines: str) -> None:

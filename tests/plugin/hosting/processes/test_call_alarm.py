@@ -10,9 +10,9 @@ import swarmlab_strategies.spread
 from swarmlab_strategies.best_fit import BestFit
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
-from swarmlab.edges.plugins.call_alarm import CallInterrupted, run_interruptible
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.plugin import FaultPolicy, Host, Strategy
+from swarmlab.plugin.hosting.processes.call_alarm import CallInterrupted, run_interruptible
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 LIMITS = FaultPolicy(hook=Duration(200 * MILLISECOND), decision=Duration(200 * MILLISECOND))

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.edges.plugins.confinement import COMPUTING, LEAVING, check_confinement
-from swarmlab.edges.plugins.linux_sandbox import ALL, ALLOW, FAIL, compile_filter, landlock_rights
+from swarmlab.plugin.hosting.processes.confinement import COMPUTING, LEAVING, check_confinement
+from swarmlab.plugin.hosting.processes.linux_sandbox import ALL, ALLOW, FAIL, compile_filter, landlock_rights
 
 #: Codes of linux/audit.h.
 X86_64, ARM64, I386 = 0xC000003E, 0xC00000B7, 0x40000003
@@ -155,7 +155,7 @@ def test_a_confined_process_reads_its_files_alone(tmp_path: Path) -> None:
     program = f"""
 import ctypes, os, socket, threading
 from pathlib import Path
-from swarmlab.edges.plugins.confinement import confine
+from swarmlab.plugin.hosting.processes.confinement import confine
 folder = Path({str(tmp_path)!r})
 confine([folder / "own"])
 def attempt(act):

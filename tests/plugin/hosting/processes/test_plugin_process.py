@@ -9,8 +9,8 @@ import pytest
 from pod_cluster import HOST, PREFERRED, PodCluster, replicas, spread, term, zoned
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
-from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.plugin import FaultPolicy, Host, PluginError, Trigger
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 HONEST = """

@@ -5,7 +5,7 @@ import random
 import numpy as np
 import pytest
 
-from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile, mask_of, pack_units
+from swarmlab.plugin.hosting.queues.availability_profile import AvailabilityProfile, mask_of, pack_units
 
 
 @pytest.mark.search(10)

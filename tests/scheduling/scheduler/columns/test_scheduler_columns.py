@@ -21,10 +21,10 @@ from swarmlab.api import (
     TaskState,
     parse_generic_resources,
 )
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteCounters
-from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, Placement
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteCounters
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, an_endpoint
 
 HOST = Host.load("spread", strict=True)

@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from swarmlab.api import PluginError, TaskState, format_generic_resources, generic_amount
-from swarmlab.manager.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
 from swarmlab.plugin import (
     Host,
     Move,
@@ -21,6 +20,7 @@ from swarmlab.plugin import (
     split_device_request,
     tightest,
 )
+from swarmlab.scheduling.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 TWO = "gpu_0=1000,gpu_1=1000"

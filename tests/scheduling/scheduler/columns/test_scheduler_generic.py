@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmlab.api import GenericResource, Node, Task, TaskState, format_generic_resources, parse_generic_resources
-from swarmlab.manager.scheduler.columns.demand import (
+from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
     choose_units,
     generic_supplies,

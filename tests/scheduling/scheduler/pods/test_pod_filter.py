@@ -21,8 +21,8 @@ from pod_cluster import (
 )
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL
-from swarmlab.kubernetes.workloads import ClusterKnowledge
+from swarmlab.formats.kubernetes.rules import NODE_LABEL, POD_LABEL
+from swarmlab.formats.kubernetes.workloads import ClusterKnowledge
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 NODES = zoned("a1", "a2", "b1", "x1")

@@ -7,11 +7,11 @@ import pytest
 from pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import plan_moves
-from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.state import RebalancerState
-from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 
 STOPS = "stops first"
 ZONES = {"topologySpreadConstraints": [spread(app="web")]}

@@ -12,11 +12,11 @@ from pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, t
 from random_pods import NAMESPACES, RandomPods
 
 from swarmlab import api
-from swarmlab.kubernetes.workloads import ClusterKnowledge
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.columns import node_traits
-from swarmlab.manager.scheduler.pods import pod_counts
+from swarmlab.formats.kubernetes.workloads import ClusterKnowledge
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
+from swarmlab.scheduling.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.columns import node_traits
+from swarmlab.scheduling.scheduler.pods import pod_counts
 
 KNOWN = ClusterKnowledge(namespaces=NAMESPACES)
 

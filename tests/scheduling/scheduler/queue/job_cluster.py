@@ -5,12 +5,12 @@ from collections import Counter
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component.virtual_time import RandomDuration
-from swarmlab.manager.controlapi.services import create_service, remove_service
-from swarmlab.manager.job_labels import STOPPED
-from swarmlab.manager.scheduler.columns.demand import occupies_node
-from swarmlab.manager.task_states import is_live, node_is_lost
+from swarmlab.control_plane.manager.controlapi.services import create_service, remove_service
+from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.scheduling.facts.job_labels import STOPPED
+from swarmlab.scheduling.facts.task_states import is_live, node_is_lost
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.executor import TaskModel
 from swarmlab.testing.builders import a_node, a_spec

@@ -3,11 +3,11 @@
 import random
 
 import pytest
-from manager.scheduler.queue.job_cluster import JobCluster
+from scheduling.scheduler.queue.job_cluster import JobCluster
 
 from swarmlab import api
-from swarmlab.manager.scheduler.queue.turn_draft import JOB_BUDGET
 from swarmlab.plugin import Plan, Strategy
+from swarmlab.scheduling.scheduler.queue.turn_draft import JOB_BUDGET
 
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, delay=api.seconds(5), max_attempts=1)
 SERVICE = {"replicated": api.ReplicatedService(1)}

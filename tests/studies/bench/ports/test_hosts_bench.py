@@ -3,9 +3,9 @@
 import pytest
 from leftovers import left_behind
 
-from swarmlab.bench.ports import hosts_clients
-from swarmlab.bench.ports.hosts import missing_tools
-from swarmlab.bench.ports.hosts_bench import HostsBench, hosts_bench
+from swarmlab.studies.bench.ports import hosts_clients
+from swarmlab.studies.bench.ports.hosts import missing_tools
+from swarmlab.studies.bench.ports.hosts_bench import HostsBench, hosts_bench
 
 
 @pytest.mark.long

@@ -3,9 +3,9 @@
 import socket
 import threading
 
-from swarmlab.bench.ports.connection_load import NO_ANSWER, ConnectionLoad
-from swarmlab.bench.ports.held_connections import open_connections
-from swarmlab.bench.ports.outages import Outage, SentRequest, record_outage, summarize_requests
+from swarmlab.studies.bench.ports.connection_load import NO_ANSWER, ConnectionLoad
+from swarmlab.studies.bench.ports.held_connections import open_connections
+from swarmlab.studies.bench.ports.outages import Outage, SentRequest, record_outage, summarize_requests
 
 UP, DOWN = "10.0.0.1:80", "10.0.0.2:80"
 #: A machine lost its power after 10 s. The managers knew after 40 s that it was back.

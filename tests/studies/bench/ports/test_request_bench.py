@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from leftovers import left_behind
 
-from swarmlab.bench.ports import request_bench
-from swarmlab.bench.ports.request_bench import RequestBench
-from swarmlab.bench.ports.request_client import RequestLoad
+from swarmlab.studies.bench.ports import request_bench
+from swarmlab.studies.bench.ports.request_bench import RequestBench
+from swarmlab.studies.bench.ports.request_client import RequestLoad
 
 
 async def test_clients_count_requests_without_an_answer() -> None:

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from swarmlab.reproduce.roadef.state import SearchState
-from swarmlab.reproduce.roadef.synthetic import synthetic_instance
-from swarmlab.reproduce.roadef_runs import compile_once
+from swarmlab.studies.reproduce.roadef.state import SearchState
+from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
+from swarmlab.studies.reproduce.roadef_runs import compile_once
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from challenge import DATA, EXAMPLE
 
-from swarmlab.reproduce.roadef import Cost, cost_of, parse_assignment, parse_instance, violations
+from swarmlab.studies.reproduce.roadef import Cost, cost_of, parse_assignment, parse_instance, violations
 
 # One process compiles the search.
 pytestmark = pytest.mark.xdist_group("numba")

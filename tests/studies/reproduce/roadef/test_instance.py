@@ -5,7 +5,7 @@ import pytest
 from challenge import EXAMPLE, INITIAL
 
 from swarmlab.api import InvalidSpec
-from swarmlab.reproduce.roadef import assignment_text, parse_assignment, parse_instance
+from swarmlab.studies.reproduce.roadef import assignment_text, parse_assignment, parse_instance
 
 
 def test_parse_the_example() -> None:

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from challenge import EXAMPLE
 
-from swarmlab.reproduce.roadef import Instance, Ints64, Search, cost_of, parse_instance, state, violations
-from swarmlab.reproduce.roadef.synthetic import synthetic_instance
+from swarmlab.studies.reproduce.roadef import Instance, Ints64, Search, cost_of, parse_instance, state, violations
+from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
 
 # One process compiles the search.
 pytestmark = pytest.mark.xdist_group("numba")

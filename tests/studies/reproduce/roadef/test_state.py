@@ -5,10 +5,10 @@ import random
 import numpy as np
 import pytest
 
-from swarmlab.reproduce.roadef import cost_of, violations
-from swarmlab.reproduce.roadef.kernel import BROKEN, EXCESS, FORBIDDEN
-from swarmlab.reproduce.roadef.state import SearchState
-from swarmlab.reproduce.roadef.synthetic import synthetic_instance
+from swarmlab.studies.reproduce.roadef import cost_of, violations
+from swarmlab.studies.reproduce.roadef.kernel import BROKEN, EXCESS, FORBIDDEN
+from swarmlab.studies.reproduce.roadef.state import SearchState
+from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
 
 # One process compiles the search.
 pytestmark = pytest.mark.xdist_group("numba")
