@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from swarmlab.plugin import QUEUE_PREFIX, hookimpl, serve_old_modules
+from swarmlab.plugin import QUEUE_PREFIX, hookimpl
 
 from .queues import QUEUES
 
@@ -31,37 +31,6 @@ STRATEGIES = {
     "spread": "spread:Spread",
     "usage-aware": "usage_aware:UsageAware",
 }
-
-#: {old name of a module: new name}. Strategies of users that import the old one keep working.
-_MOVED = {
-    "affinity_model": "optimal.affinity_model",
-    "batch_problem": "optimal.batch_problem",
-    "cpsat": "optimal.cpsat",
-    "fgd": "gpu.fgd",
-    "fgd_evolved": "gpu.fgd_evolved",
-    "gpu_clustering": "gpu.clustering",
-    "gpu_packing": "gpu.packing",
-    "kube_pods": "kube.pod_scores",
-    "kube_scores": "kube.score_plugins",
-    "leveling": "rebalance.leveling",
-    "lifetimes": "lasting.lifetimes",
-    "make_room": "optimal.make_room",
-    "memory_load": "rebalance.memory_load",
-    "misplaced_tasks": "rebalance.misplaced_tasks",
-    "move_problem": "optimal.move_problem",
-    "move_reasons": "rebalance.move_reasons",
-    "nilas": "lasting.nilas",
-    "node_load": "rebalance.node_load",
-    "offers": "gpu.offers",
-    "optimal_moves": "optimal.optimal_moves",
-    "room_problem": "optimal.room_problem",
-    "room_search": "optimal.room_search",
-    "share_prices": "gpu.share_prices",
-    "solver_process": "optimal.solver_process",
-    "solver_query": "optimal.solver_query",
-    "typical_tasks": "gpu.typical_tasks",
-}
-serve_old_modules(__name__, _MOVED)
 
 
 @hookimpl

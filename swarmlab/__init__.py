@@ -1,6 +1,12 @@
 """swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters."""
 
 import os
+import sys
+
+from swarmlab.moved_modules import MovedModuleImporter
+
+# First, since Python's own finder would load the modules of a moved package a second time.
+sys.meta_path.insert(0, MovedModuleImporter())
 
 # A task of another user starts by fork(), not vfork(). gRPC's fork handlers would start threads in the new process, and
 # these print into the output of the task. gRPC reads this variable at its first use.

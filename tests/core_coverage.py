@@ -3,8 +3,8 @@
 As a plugin of pytest, this module traces only those tests. As a program, it ends `make test COVERAGE=yes`: each
 package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
 
-Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and swarmlab/studies/reproduce/roadef, whose
-search numba compiles to machine code.
+Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and the search for ROADEF, which numba
+compiles to machine code.
 """
 
 import io
@@ -22,7 +22,7 @@ from test_tidy import CORES, NOT_CORES
 
 REQUIRED_PERCENT = 90
 #: {folder: package that it is installed as}
-PACKAGES = {f"swarmlab/{name}": f"swarmlab.{name}" for name in sorted(CORES)} | {
+PACKAGES = {f"swarmlab/{name}": f"swarmlab.{name.replace('/', '.')}" for name in sorted(CORES)} | {
     "strategies": "swarmlab_strategies",
     "plugins": "swarmlab_plugins",
 }
@@ -80,7 +80,7 @@ def _is_measured(item: pytest.Item) -> bool:
         return False
     path = item.path.relative_to(Path(__file__).parent)
     is_fast = function_of(item.nodeid) not in read_durations()
-    return path.as_posix() in ALWAYS_TRACED or (path.parts[0] in {*CORES, "strategies"} and is_fast)
+    return path.as_posix() in ALWAYS_TRACED or (any(map(path.is_relative_to, (*CORES, "strategies"))) and is_fast)
 
 
 def main() -> int:

@@ -11,72 +11,57 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import NamedTuple
 
+from swarmlab.moved_modules import to_present_path
+
 ROOT = Path(__file__).resolve().parent.parent
 
-#: Imports point to a smaller number; packages of one number never import each other.
+#: {folder: its packages and modules, from the bottom}. Imports point to an earlier row, and the names of one row never
+#: import each other. "*" stands for the modules that are not named, which may import each other.
 ROWS = {
-    "settings": -1,
-    "api": 0,
-    "component": 1,
-    "docker_json": 1,
-    "kubernetes": 1,
-    "notation": 1,
-    "process": 1,
-    "store": 2,
-    "plugin": 2,
-    "metrics": 2,
-    "raft": 2,
-    "manager": 3,
-    "agent": 3,
-    "ca": 3,
-    "compose": 3,  # parses affinity terms, which belong to `plugin`
-    "node": 4,
-    "page": 4,
-    "edges": 5,
-    "relay": 5,
-    "sim": 5,
-    "overlay": 6,
-    "executors": 7,
-    "traces": 7,  # a recording of a live cluster is one
-    "docker_api": 8,
-    "serving": 8,
-    "daemon": 9,
-    "attached_swarm": 9,
-    "attached_kubernetes": 9,
-    "local_cluster": 10,
-    "experiment": 11,
-    "laboratory": 12,
-    "reproduce": 12,
-    "testing": 12,
-    "strategy_search": 13,
-    "bench": 13,
-    "cli": 14,
+    "swarmlab": (
+        "settings moved_modules",
+        "api",
+        "formats framework",
+        "plugin",
+        "scheduling",
+        "control_plane",
+        "edges",
+        "serving",
+        "sim attached",
+        "laboratory own_cluster",
+        "testing",
+        "studies",
+        "cli",
+        "*",
+    ),
+    "swarmlab/formats": ("docker_json kubernetes", "compose"),
+    "swarmlab/framework": ("component process", "store metrics"),
+    "swarmlab/scheduling": ("moves", "facts", "allocator orchestrator", "scheduler", "rebalancer"),
+    "swarmlab/scheduling/scheduler": ("columns", "pods", "*", "explain", "queue", "scheduler"),
+    "swarmlab/control_plane": ("raft", "manager agent ca", "virtual", "forecast", "recording", "node"),
+    "swarmlab/serving": ("page", "http", "*"),
+    "swarmlab/attached": ("swarm kubernetes",),
+    "swarmlab/own_cluster": ("relay overlay", "executors", "docker_api", "daemon", "local_cluster"),
+    "swarmlab/laboratory": ("traces", "experiment", "ab", "reports", "*"),
+    "swarmlab/studies": ("reproduce", "bench strategy_search"),
 }
 #: The three parts of the product. Only `ABOVE_PARTS` combines them, and all other packages are their shared core.
 PARTS = {
-    "the laboratory": {"traces", "experiment", "sim", "laboratory", "testing", "strategy_search", "reproduce"},
-    "the cluster that you have": {"attached_swarm", "attached_kubernetes"},
-    "a cluster of its own": {"daemon", "local_cluster", "executors", "overlay", "relay", "docker_api"},
+    "the laboratory": {"sim", "laboratory", "testing", "studies"},
+    "the cluster that you have": {"attached"},
+    "a cluster of its own": {"own_cluster"},
 }
-ABOVE_PARTS = {"cli", "bench"}
+ABOVE_PARTS = ("swarmlab/cli/", "swarmlab/studies/bench/")
 #: The only import between parts, as (file, package): `--executor sim` runs simulated tasks on a real node.
 BETWEEN_PARTS = (ROOT / "swarmlab/own_cluster/daemon/executors.py", "sim")
-#: Packages that decide: no clock, no chance, no I/O.
+#: Folders that decide: no clock, no chance, no I/O.
 CORES = {
-    "settings",
-    "api",
-    "component",
-    "docker_json",
-    "kubernetes",
-    "store",
-    "plugin",
-    "raft",
-    "manager",
-    "agent",
-    "ca",
-    "metrics",
-    "attached_swarm",
-    "attached_kubernetes",
+    *("settings", "api", "plugin", "scheduling"),
+    *("formats/docker_json", "formats/kubernetes"),
+    *("framework/component", "framework/store", "framework/metrics"),
+    *("control_plane/raft", "control_plane/manager", "control_plane/agent", "control_plane/ca"),
+    *("control_plane/virtual", "control_plane/forecast", "control_plane/recording"),
+    *("attached/swarm", "attached/kubernetes"),
 }
 #: Their modules that do I/O, and the reason.
 NOT_CORES = {
@@ -91,6 +76,7 @@ NOT_CORES = {
     "strategies/queues/slurm/exports.py",  # reads the files that its options name
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
     "swarmlab/plugin/hosting/loading.py",  # finds and imports plugin files
+    "swarmlab/plugin/hosting/processes/*",  # the processes of plugins
 }
 FORBIDDEN_MODULES = {"asyncio", "socket", "uuid", "threading", "multiprocessing", "subprocess", "secrets"}
 #: {module: names that a component may use}
@@ -147,10 +133,8 @@ def _facts(path: Path) -> Facts:
 
 def _is_core(path: Path) -> bool:
     name = path.relative_to(ROOT).as_posix()
-    is_in_core = _package(path) in (*CORES, "strategies", "plugins") or name.startswith(
-        "swarmlab/studies/reproduce/roadef/"
-    )
-    return is_in_core and name not in NOT_CORES
+    folders = (f"swarmlab/{folder}/" for folder in (*CORES, "studies/reproduce/roadef"))
+    return name.startswith(("strategies/", "plugins/", *folders)) and not any(map(path.match, NOT_CORES))
 
 
 def _violations(rule: Callable[[Path], Iterator[tuple[int, str]]], paths: Iterable[Path]) -> str:
@@ -158,6 +142,12 @@ def _violations(rule: Callable[[Path], Iterator[tuple[int, str]]], paths: Iterab
     return "\n".join(
         f"{path.relative_to(ROOT)}:{line}: {text}" for path in paths for line, text in sorted(set(rule(path)))
     )
+
+
+def _find_row(folder: str, name: str) -> int:
+    """Return the row of a package or module. Raises KeyError for one that `ROWS` lacks."""
+    rows = {each: row for row, names in enumerate((*ROWS[folder], "__init__")) for each in names.split()}
+    return rows[name if name in rows or (ROOT / folder / name / "__init__.py").exists() else "*"]
 
 
 def _upward_imports(path: Path) -> Iterator[tuple[int, str]]:
@@ -171,12 +161,16 @@ def _upward_imports(path: Path) -> Iterator[tuple[int, str]]:
             yield line, f"{name}: found by name, never imported"
         if parts[0] != "swarmlab" or len(parts) < 2:
             continue
-        other = parts[1]
-        if package in ("strategies", "plugins"):
-            if other != "plugin":
-                yield line, f"{name}: only swarmlab.plugin"
-        elif package != "swarmlab" and other != package and other in ROWS and ROWS[other] >= ROWS[package]:
-            yield line, f"{name}: {package} lies below or beside {other}"
+        if package in ("strategies", "plugins") and parts[1] != "plugin":
+            yield line, f"{name}: only swarmlab.plugin"
+        for depth, (own, other) in enumerate(zip(path.relative_to(ROOT).with_suffix("").parts, parts, strict=False)):
+            if own == other:
+                continue
+            if (folder := "/".join(parts[:depth])) in ROWS:
+                rise = _find_row(folder, other) - (row := _find_row(folder, own))
+                if rise > 0 or (rise == 0 and ROWS[folder][row] != "*"):
+                    yield line, f"{name}: {own} lies below or beside {other}"
+            break
 
 
 def _imports_of_other_parts(path: Path) -> Iterator[tuple[int, str]]:
@@ -206,7 +200,29 @@ def test_imports_point_downward() -> None:
 
 def test_the_three_parts_do_not_import_each_other() -> None:
     """The core imports none of them, so it is no way around the rule."""
-    assert _violations(_imports_of_other_parts, (path for path in MODULES if _package(path) not in ABOVE_PARTS)) == ""
+    paths = (path for path in MODULES if not path.relative_to(ROOT).as_posix().startswith(ABOVE_PARTS))
+    assert _violations(_imports_of_other_parts, paths) == ""
+
+
+def test_a_simulation_has_no_real_edges() -> None:
+    """Of the packages that serve a live cluster, it may use only the page."""
+    paths = [*(ROOT / "swarmlab/sim").rglob("*.py"), *(ROOT / "swarmlab/serving/page").glob("*.py")]
+
+    def edges(path: Path) -> Iterator[tuple[int, str]]:
+        imports = _imports_of("swarmlab.edges.", "swarmlab.serving.")(path)
+        return ((line, name) for line, name in imports if not name.startswith("swarmlab.serving.page."))
+
+    assert _violations(edges, paths) == ""
+
+
+def test_no_import_takes_an_earlier_path() -> None:
+    others = (path for folder in ("tests", "examples", "grafana", "docs") for path in (ROOT / folder).rglob("*.py"))
+
+    def earlier(path: Path) -> Iterator[tuple[int, str]]:
+        imports = _imports_of("swarmlab")(path)
+        return ((line, f"{name}: use {new}") for line, name in imports if (new := to_present_path(name)) != name)
+
+    assert _violations(earlier, [*MODULES, *(path for path in others if "compat" not in path.parts)]) == ""
 
 
 def test_no_module_imports_itself_through_others() -> None:
@@ -246,19 +262,6 @@ def test_only_modules_for_authors_lie_beside_the_host() -> None:
     exporting = {parts[2] for parts in imports if f'"{parts[-1]}"' in for_authors}
     present = {path.relative_to(package).parts[0].removesuffix(".py") for path in package.rglob("*.py")}
     assert present - exporting == {"__init__", "hosting"}
-
-
-def test_folders_of_the_scheduler_import_in_one_direction() -> None:
-    """The modules without a folder lie in the middle, and the component above all."""
-    rows = {"columns": 0, "pods": 1, "explain": 3, "queue": 4, "scheduler": 5, "__init__": 6}
-    folder = ROOT / "swarmlab/scheduling/scheduler"
-
-    def upward(path: Path) -> Iterator[tuple[int, str]]:
-        own = rows.get(path.relative_to(folder).parts[0].removesuffix(".py"), 2)
-        imports = _imports_of("swarmlab.scheduling.scheduler.")(path)
-        return ((line, name) for line, name in imports if rows.get(name.split(".")[3], 2) > own)
-
-    assert _violations(upward, folder.rglob("*.py")) == ""
 
 
 def test_the_view_does_not_ask_whether_a_group_has_pods() -> None:

@@ -1,12 +1,9 @@
-"""Old names of exports, members and modules. Each one still works and emits a DeprecationWarning."""
+"""Old names of exports and members. Each one still works and emits a DeprecationWarning."""
 
-import sys
 import warnings
 from collections.abc import Callable, Mapping
 from importlib import import_module
-from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec
-from types import MappingProxyType, ModuleType
+from types import MappingProxyType
 from typing import Any, ClassVar
 
 #: {module: {old name: new name}} of exported names.
@@ -43,32 +40,6 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
 }
 
 
-def _into(folder: str, modules: str) -> dict[str, str]:
-    return {old: f"{folder}.{old.rpartition('.')[2]}" for old in modules.split()}
-
-
-#: {package: {old name of a module: new name}}, both within the package.
-MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
-    "swarmlab": {"plugin.renamed": "api.renamed"},
-    "swarmlab.plugin": {
-        **_into("hosting", "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool"),
-        **_into("hosting", "availability_profile registry reload validation"),
-    },
-    "swarmlab.scheduling.scheduler": {
-        "pods.pod_violations": "pod_violations",
-        **_into("columns", "demand devices node_columns node_table pods.node_traits pods.service_index"),
-        **_into("explain", "observed_pods suggestions"),
-        **_into("queue", "job_index job_queue queue_places turn_draft"),
-    },
-    "swarmlab.sim": {
-        **_into("managers", "disk manager_network replicated_managers"),
-        **_into("scenarios", "client_workload expectations linearizability manager_faults"),
-        **_into("scenarios", "scenario scenario_loader scenario_runner scenes"),
-        **_into("soak", "coroutines node_process operated_swarm operation_checks state_directory"),
-        **_into("soak", "random_manager_faults random_operations random_scenarios"),
-    },
-}
-
 #: {interface: its implementation} of classes that were both in release 0.3.
 _IMPLEMENTATIONS = {
     "QueuedJob": "swarmlab.plugin.hosting.queues.tracked_job.TrackedJob",
@@ -93,26 +64,6 @@ def serve_old_names(module: str, members: Mapping[str, Any]) -> Callable[[str], 
         return members[table[name]]
 
     return find
-
-
-def serve_old_modules(package: str, moved: Mapping[str, str]) -> None:
-    """Make modules of a package importable under their old names. `moved` is {old: new}, without `package`."""
-    sys.meta_path.append(_MovedModules({f"{package}.{old}": f"{package}.{new}" for old, new in moved.items()}))
-
-
-class _MovedModules(MetaPathFinder, Loader):
-    """Imports a module for its old name. Both names give the same object, so its classes exist once."""
-
-    def __init__(self, moved: Mapping[str, str]) -> None:
-        self._moved = moved
-
-    def find_spec(self, fullname: str, *_: object, **__: object) -> ModuleSpec | None:
-        return ModuleSpec(fullname, self) if fullname in self._moved else None
-
-    def exec_module(self, module: ModuleType) -> None:
-        old, new = module.__name__, self._moved[module.__name__]
-        _warn(old, new)
-        sys.modules[old] = import_module(new)
 
 
 class RenamedMembers:

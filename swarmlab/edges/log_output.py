@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Literal, TextIO
 
 from swarmlab.formats.notation.terminal import printable, printable_lines
+from swarmlab.moved_modules import MOVED, to_earlier_path, to_present_path
 
 Format = Literal["auto", "console", "json"]
 FORMATS = ("auto", "console", "json")
@@ -84,11 +85,23 @@ def log_event(component: str, event: str, fields: Mapping[str, Any]) -> None:
         logger.log(level, StructuredMessage(component, event, fields))
 
 
+def _to_room(package: str) -> str:
+    """Return the name of a package in the log. It stays when the package moves, since users' filters have it."""
+    return to_earlier_path(package).removeprefix(f"{_ROOT}.")
+
+
+def _find_loggers(part: str) -> list[str]:
+    """Return the names of the loggers of a component, or of a package by its present or earlier path."""
+    name = f"{_ROOT}.{part.replace('/', '.')}"
+    moved_out = (new for old, new in MOVED.items() if old.startswith(f"{name}."))
+    return [name, to_present_path(name), *moved_out]
+
+
 def parse_record(record: logging.LogRecord) -> tuple[str, str, dict[str, Any]]:
     """Return the room, the event and the fields of a log record."""
     if isinstance(record.msg, StructuredMessage):
         return record.msg.component, record.msg.event, dict(record.msg.fields)
-    room = record.name.removeprefix(f"{_ROOT}.").rpartition(".")[0] if record.name.startswith(_ROOT) else record.name
+    room = _to_room(record.name.rpartition(".")[0]) if record.name.startswith(_ROOT) else record.name
     template = str(record.msg)
     first = _KEY.search(template)
     if first is None or not isinstance(record.args, tuple) or first.start() == 0:
@@ -202,6 +215,6 @@ def configure_logging(
     handler.setFormatter(ConsoleFormatter() if is_console else JsonFormatter())
     levels = levels or {}
     logging.basicConfig(level=levels.get("", "info").upper(), handlers=[handler], force=True)
-    for room, level in levels.items():
-        if room:
-            logging.getLogger(f"{_ROOT}.{room.replace('/', '.')}").setLevel(level.upper())
+    for room in sorted(filter(None, levels)):  # A package comes before those inside it.
+        for name in _find_loggers(room):
+            logging.getLogger(name).setLevel(levels[room].upper())

@@ -1,17 +1,37 @@
-"""The laboratory for notebooks and scripts, under names that stay when modules move.
+"""The laboratory: runs workloads with strategies, and compares them.
 
-Duty: exports the functions that run simulations and comparisons, and read their files.
+Duty: reads workloads (`traces/`), simulates them (`experiment/`), decides verdicts (`ab/`), and writes `reports/`.
 Takes: workloads, scenario files, folders of results, recordings.
-Gives: results and frames.
-Never: has code of its own.
+Gives: results and verdicts; to notebooks and scripts, the names in `exports.py`.
+Never: changes a live cluster.
 """
 
-from swarmlab.edges.disk.recording import frames_of
-from swarmlab.laboratory.experiment.results import load as load_result
-from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.python_comparison import ComparisonResult, compare
-from swarmlab.laboratory.python_run import load_runs, run_workload
-from swarmlab.sim import ScenarioResult, run_scenario
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from swarmlab.laboratory.exports import (
+        ComparisonResult,
+        RunResult,
+        ScenarioResult,
+        compare,
+        frames_of,
+        load_result,
+        load_runs,
+        run_scenario,
+        run_workload,
+    )
+else:
+
+    def __getattr__(name: str) -> object:
+        """Import the exports at their first use, since a command needs only some of their modules."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(f"{__name__}.exports"), name)
+
+    def __dir__() -> list[str]:
+        return [*globals(), *__all__]
+
 
 __all__ = [
     "ComparisonResult",

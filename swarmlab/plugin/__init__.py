@@ -35,8 +35,7 @@ from swarmlab.api import (
     UnknownPlugin,
     Violation,
 )
-from swarmlab.api.renamed import MOVED_MODULES, serve_old_names
-from swarmlab.api.renamed import serve_old_modules as serve_old_modules  # for the shipped strategies
+from swarmlab.api.renamed import serve_old_names
 from swarmlab.framework.process.function_process import FunctionProcess
 from swarmlab.plugin.decisions import (
     NOT_SEARCHED,
@@ -283,6 +282,3 @@ __all__ = [  # noqa: RUF022, grouped by reader
 
 if not TYPE_CHECKING:
     __getattr__ = serve_old_names(__name__, globals())
-
-serve_old_modules(__name__, MOVED_MODULES[__name__])
-serve_old_modules("swarmlab", MOVED_MODULES["swarmlab"])

@@ -73,7 +73,7 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     prepares_first: bool = True
     #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
     picks_task: bool = False
-    #: It writes the placement of the service, and may write the node of a task; see `swarmlab.scheduling.rebalancer.guards.bystanders`.
+    #: It writes the placement of the service, and may write the node of a task; see `guards/bystanders.py`.
     edits_placement: bool = False
     #: It removes the task, and the cluster's own scheduler chooses any node for the new one.
     removes_task: bool = False

@@ -8,7 +8,6 @@ Gives: clusters that run the components of `node/`; decision logs that are the s
 Never: reads a real clock, sleeps, or uses a random generator that is not derived from the seed.
 """
 
-from swarmlab.api.renamed import MOVED_MODULES, serve_old_modules
 from swarmlab.sim.checkers import InvariantViolation, check_commit, check_converged, check_proposal, running_by_node
 from swarmlab.sim.cluster import CommitModel, SimCluster, SimClusterConfig
 from swarmlab.sim.executor import ExecutorModel, SimExecutor, TaskModel
@@ -56,5 +55,3 @@ __all__ = [
     "unsettled_reasons",
     "write_scenario",
 ]
-
-serve_old_modules(__name__, MOVED_MODULES[__name__])

@@ -80,7 +80,6 @@ def test_exported_names(surface: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("old", EARLIER_STRATEGY_MODULES.split())
-@pytest.mark.filterwarnings("ignore:swarmlab_strategies.* is deprecated:DeprecationWarning")
 def test_a_module_of_the_strategies_keeps_its_old_name(old: str) -> None:
     module = import_module(f"swarmlab_strategies.{old}")
     assert module is import_module(module.__name__)

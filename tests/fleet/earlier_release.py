@@ -25,7 +25,7 @@ def unpack_release(commit: str, parent: Path) -> Path:
         if path != name:
             (folder / path).rename(folder / name)
     # As `HostNode.start` does. This also compiles the modules, which each node would do at the same time.
-    words = [sys.executable, "-c", "import swarmlab.own_cluster.daemon; print(swarmlab.__file__)"]
+    words = [sys.executable, "-c", "import swarmlab.daemon; print(swarmlab.__file__)"]
     imported = subprocess.run(words, cwd=folder, env={"PYTHONPATH": str(folder)}, capture_output=True, text=True)
     assert imported.stdout.strip() == str(folder / "swarmlab/__init__.py"), f"nodes run {commit}\n{imported.stderr}"
     return folder

@@ -23,9 +23,9 @@ READ_THE_WALL_CLOCK = {
     "swarmlab/edges/kubernetes/local_plane.py": "the validity of the certificates of a control plane for tests",
     "swarmlab/edges/loop_driver.py": "where the instants of a process begin; from there on the monotonic clock counts",
     "swarmlab/edges/tls/terminator.py": "whether a certificate that is shown has ended",
-    "swarmlab/own_cluster/docker_api/events.py": "the time of a removal, and until when a docker client requests events",
+    "swarmlab/own_cluster/docker_api/events.py": "the time of a removal, and until when a client requests events",
     "swarmlab/own_cluster/docker_api/networks.py": "the age of networks that a prune leaves",
-    "swarmlab/own_cluster/executors/docker/engine_events.py": "to compare with times of the Engine, whose clock is the same",
+    "swarmlab/own_cluster/executors/docker/engine_events.py": "to compare with times of the Engine, on the same clock",
     "swarmlab/own_cluster/relay/process.py": "the time of a cause that `doctor` shows",
     "swarmlab/own_cluster/docker_api/system.py": "the time that `docker info` shows",
 }

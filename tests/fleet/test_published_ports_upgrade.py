@@ -84,11 +84,7 @@ def client(member: InspectedNode) -> Iterator[Callable[[], tuple[list[str], list
 
 def relays(member: InspectedNode) -> set[int]:
     """Return the relay processes on the host of a node."""
-    return {
-        pid
-        for pid in member.host.pids()
-        if "swarmlab.own_cluster.relay.main" in read_text(Path(f"/proc/{pid}/cmdline"))
-    }
+    return {pid for pid in member.host.pids() if ".relay.main" in read_text(Path(f"/proc/{pid}/cmdline"))}
 
 
 def has_new_relay(member: InspectedNode, earlier: int) -> bool:

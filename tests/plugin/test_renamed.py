@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from swarmlab.api.renamed import MOVED_MODULES, RENAMED
+from swarmlab.api.renamed import RENAMED
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import ClusterView, Host, QueuedJob, Strategy, Turn
 from swarmlab.plugin.hosting.queues import queue_runner
@@ -74,14 +74,6 @@ def test_members_of_a_view_have_their_old_names() -> None:
     with pytest.warns(DeprecationWarning, match=r"^ClusterView\.(room|hurried|wishes) is deprecated: use"):
         assert (view.room(group).tolist(), view.hurried, view.wishes(group)) == ([2], False, ())
     assert set(ClusterView.__renamed__) == {"hurried", "misfit", "room", "wishes"}
-
-
-@pytest.mark.parametrize("package", MOVED_MODULES)
-def test_moved_modules_keep_their_old_paths(package: str) -> None:
-    for old, new in MOVED_MODULES[package].items():
-        with pytest.warns(DeprecationWarning, match=rf"^{package}\.{old} is deprecated: use {package}\.{new}$"):
-            module = importlib.import_module(f"{package}.{old}")
-        assert module is importlib.import_module(f"{package}.{new}")
 
 
 def test_the_events_of_a_harness_have_their_old_name() -> None:

@@ -2,7 +2,7 @@
 
 SwarmKit replaces a task if its node does not fit the constraints of its service. If it may stop all tasks of the
 service there at once, the temporary spec of a move excludes the id of the node, and the node is not written. Otherwise
-it excludes a label that the source gets, unless that write would disturb a task (`swarmlab.scheduling.rebalancer.guards.bystanders`).
+it excludes a label that the source gets, unless that write would disturb a task (`guards/bystanders.py`).
 
 The label goes as soon as the new task has a node: SwarmKit's update goes on, and the other tasks of the source fit
 again. Until then, any change of the node would make SwarmKit stop all tasks of the service there, unless the node is

@@ -14,6 +14,7 @@ import swarmlab
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.run.arguments import DOCKER_API_PORT, OFF
 from swarmlab.formats.notation.errors import InvalidInput, quote, suggest_names
+from swarmlab.moved_modules import to_earlier_path
 
 if TYPE_CHECKING:
     from swarmlab.own_cluster.docker_api.process import DockerTcpConfig
@@ -96,9 +97,10 @@ def _part_names() -> list[str]:
     from swarmlab.edges import log_output
 
     home = Path(swarmlab.__file__).parent
-    packages = {".".join(path.parent.relative_to(home).parts) for path in home.rglob("__init__.py")}
+    present = [".".join(path.parent.relative_to(home.parent).parts) for path in home.rglob("__init__.py")]
+    packages = {path.partition(".")[2] for path in (*present, *map(to_earlier_path, present))}
     # `docker_api` logs as `gateway`.
-    return sorted((packages | set(log_output.PARTS)) - {"", "docker_api"})
+    return sorted((packages | set(log_output.PARTS)) - {"", "docker_api", "own_cluster.docker_api"})
 
 
 def docker_api_config(options: argparse.Namespace) -> "DockerTcpConfig | None":

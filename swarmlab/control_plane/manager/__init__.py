@@ -1,8 +1,8 @@
 """Components that only a leading manager runs.
 
-Duty: turns requests into tasks on nodes. Control API, orchestrators, allocator, scheduler, rebalancer, dispatcher and
-meter have a package each, the others a module. `bootstrap.py` lists the components that every manager has, and
-`wiring.py` connects them to a store. Several of them use the placement constraints in `constraint.py`.
+Duty: checks requests (`controlapi/`), keeps the sessions of workers (`dispatcher/`), and sets the metrics (`meter/`).
+`bootstrap.py` lists the components that every manager has, also those of `swarmlab.scheduling`, and `wiring.py`
+connects them to a store.
 Takes: requests, commits, messages of workers, timers.
 Gives: changes for the store, messages for workers, events about decisions.
 Never: waits, opens a file or sends; no package keeps a second copy of the cluster.

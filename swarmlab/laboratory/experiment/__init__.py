@@ -1,9 +1,8 @@
-"""Experiments: run workloads in simulated clusters, and compare strategies.
+"""Experiments: run workloads in simulated clusters.
 
-Duty: single runs with their metrics (`simulate.py`, `runs.py`, `results.py`, `python_run.py`), which `players` feed
-with a trace; runs of several arms with the same seeds (`paired_runs.py`); comparisons with verdicts (`ab`); their
-`reports`; replays of recordings.
+Duty: single runs with their metrics (`simulate.py`, `runs.py`, `results.py`), which `players` feed with a trace; runs
+of several arms with the same seeds (`paired_runs.py`); replays of recordings.
 Takes: workloads, clusters, names of strategies, seeds.
-Gives: results that depend only on the run's settings, not on the process or machine; verdicts with intervals.
+Gives: results that depend only on the run's settings, not on the process or machine.
 Never: places a task without a strategy that users can select.
 """

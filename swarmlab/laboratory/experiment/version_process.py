@@ -1,8 +1,9 @@
 """Runs simulations with another version of the code, for `versions.py`.
 
-The interpreter of the other version runs this file. So it must work with every version that has
-`swarmlab.experiment.simulate`.
+The interpreter of the other version runs this file. So it imports modules by the paths that every version has.
 """
+
+from importlib import import_module
 
 import msgspec
 
@@ -10,14 +11,14 @@ import msgspec
 def run_simulation(run: str) -> dict[str, object]:
     """Return the result of a run, or its error. The run is JSON."""
     try:
-        from swarmlab.experiment.runs import Run
-        from swarmlab.experiment.simulate import simulate
+        runs = import_module("swarmlab.experiment.runs")
+        simulate = import_module("swarmlab.experiment.simulate").simulate
     except ImportError as error:
         return {"error": f"this version of swarmlab cannot run experiments: {error}", "hopeless": True}
     from swarmlab import api
 
     try:
-        outcome = simulate(msgspec.json.decode(run, type=Run))
+        outcome = simulate(msgspec.json.decode(run, type=runs.Run))
         # Metrics may be numpy numbers.
         return {"outcome": msgspec.to_builtins(outcome, enc_hook=lambda value: value.item())}
     except Exception as error:

@@ -1,4 +1,4 @@
-"""The process that serves the Docker API: `python -m swarmlab.own_cluster.docker_api.server_process ARGUMENTS`, as JSON.
+"""The process of the Docker API: `python -m swarmlab.own_cluster.docker_api.server_process ARGUMENTS`, as JSON.
 
 It ends with its owner.
 """

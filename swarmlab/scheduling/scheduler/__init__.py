@@ -11,9 +11,6 @@ Begin with `scheduler`, the component. It runs a `round` on a `view`, which appl
 `scheduler` to `queue/`, `explain/`, the modules without a folder, `pods/` and `columns/`, in this order.
 """
 
-from swarmlab.api.renamed import MOVED_MODULES, serve_old_modules
 from swarmlab.scheduling.scheduler.scheduler import Scheduler, SchedulerColumns
 
 __all__ = ["Scheduler", "SchedulerColumns"]
-
-serve_old_modules(__name__, MOVED_MODULES[__name__])

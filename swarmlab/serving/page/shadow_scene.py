@@ -1,7 +1,7 @@
 """The panels of shadow strategies on the page.
 
-`python -m swarmlab.serving.page.shadow_scene BEGAN STRATEGY...` reads the frames of a manager, and sends changes of panels as
-JSON: the number of the strategy and the panel.
+`python -m swarmlab.serving.page.shadow_scene BEGAN STRATEGY...` reads the frames of a manager, and sends changes of
+panels as JSON: the number of the strategy and the panel.
 """
 
 import sys

@@ -26,7 +26,7 @@ from swarmlab import api
 from swarmlab.edges.grpc.client import Client
 from swarmlab.studies.bench.process_usage import read_cpu_seconds
 
-RECORDED = Path(__file__).parents[2] / "docker_json" / "engine-28.5.2.json"
+RECORDED = Path(__file__).parents[2] / "formats/docker_json" / "engine-28.5.2.json"
 SWARMLAB = (sys.executable, "-m", "swarmlab")
 NODES = 200
 #: Tasks of each service.

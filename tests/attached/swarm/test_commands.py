@@ -15,7 +15,7 @@ from command_line import SWARMLAB
 from swarmlab.cli.connection import paths
 from swarmlab.cli.diagnosis.doctor import doctor
 
-RECORDED = Path(__file__).parents[2] / "docker_json"
+RECORDED = Path(__file__).parents[2] / "formats/docker_json"
 
 
 async def start(folder: Path, address: str, *words: str) -> asyncio.subprocess.Process:

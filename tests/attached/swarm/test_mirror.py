@@ -44,7 +44,9 @@ def test_the_delay_after_a_deployment_ends_with_time() -> None:
 @pytest.mark.parametrize("release", ["20.10.24", "28.5.2"])
 def test_events_of_swarmkit_change_the_states_of_known_tasks(release: str) -> None:
     """Older events change nothing. The service of a new task has to be read."""
-    answers = msgspec.json.decode((Path(__file__).parents[2] / "docker_json" / f"engine-{release}.json").read_bytes())
+    answers = msgspec.json.decode(
+        (Path(__file__).parents[2] / "formats/docker_json" / f"engine-{release}.json").read_bytes()
+    )
     store, now = Store(ImmediateProposer(), lambda: api.Instant(0)), api.Instant(0)
     mirror = SwarmMirror(store, api.HOUR)
     mirror.apply(

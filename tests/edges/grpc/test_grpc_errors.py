@@ -120,7 +120,13 @@ def test_messages_that_are_no_text_are_repaired():
         ("swarmlab.edges.grpc", ("grpc", "google.protobuf")),
         (
             "swarmlab.edges.grpc.client",
-            ("swarmlab.control_plane.manager", "swarmlab.framework.store", "numpy", "cryptography"),
+            (
+                "swarmlab.control_plane.manager",
+                "swarmlab.scheduling",
+                "swarmlab.framework.store",
+                "numpy",
+                "cryptography",
+            ),
         ),
         ("swarmlab.api", ("google.protobuf", "grpc", "asyncio", "numpy")),
     ],

@@ -13,7 +13,7 @@ from pathlib import Path
 import docker
 
 FOLDER = Path(__file__).parent
-sys.path.append(str(FOLDER.parent))
+sys.path.append(str(FOLDER.parents[1]))
 
 from interop.hosts import Host, Hosts, unpack_engine, until  # noqa: E402
 

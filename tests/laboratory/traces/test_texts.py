@@ -308,7 +308,8 @@ import sys
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
 open_trace("poisson:tasks=5")
 open_machines("3x1cpu/1GiB")
-print([name for name in sys.modules if name.startswith(("swarmlab.edges", "swarmlab.laboratory.traces.formats.detection"))])
+unneeded = "swarmlab.edges", "swarmlab.laboratory.traces.formats.detection"
+print([name for name in sys.modules if name.startswith(unneeded)])
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
     assert (done.stdout, done.stderr) == ("[]\n", "")

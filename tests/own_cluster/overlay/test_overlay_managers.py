@@ -256,9 +256,7 @@ def test_texts_of_a_node_do_not_reach_the_configuration_of_others():
 
 def test_the_last_release_refuses_a_store_with_an_overlay_and_reads_any_other(tmp_path):
     release = unpack_release("e66017d7", tmp_path)
-    program = (
-        "import sys; from swarmlab.framework.store.codec import decode_snapshot as read; read(sys.stdin.buffer.read())"
-    )
+    program = "import sys; from swarmlab.store.codec import decode_snapshot as read; read(sys.stdin.buffer.read())"
     store, put = new_store()
 
     def error_of_release():

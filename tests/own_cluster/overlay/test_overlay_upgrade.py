@@ -24,11 +24,7 @@ FETCH = ("wget", "-qO-", "http://web/hostname")
 
 
 def overlay_processes(host):
-    return [
-        pid
-        for pid in host.pids()
-        if "swarmlab.own_cluster.overlay.main" in read_text(host.home / f"/proc/{pid}/cmdline")
-    ]
+    return [pid for pid in host.pids() if ".overlay.main" in read_text(host.home / f"/proc/{pid}/cmdline")]
 
 
 @pytest.mark.long

@@ -1,4 +1,6 @@
-"""Checks the page's forecasts on random live clusters: python tests/serving/page/measure_forecasts.py [FIRST_SEED [CLUSTERS]]
+"""Checks the page's forecasts on random live clusters.
+
+    python tests/serving/page/measure_forecasts.py [FIRST_SEED [CLUSTERS]]
 
 The pointer rests on a node, and the picture says where tasks would go. Then the node dies. The exit code is 1 if they
 go elsewhere.

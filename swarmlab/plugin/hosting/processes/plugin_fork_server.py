@@ -1,7 +1,8 @@
 """Starts plugin servers in milliseconds: a process that has imported everything forks for each of them.
 
-`python -m swarmlab.plugin.hosting.processes.plugin_fork_server`: the process and its forks end with the laboratory. It has never
-seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed packages.
+`python -m swarmlab.plugin.hosting.processes.plugin_fork_server`: the process and its forks end with the laboratory.
+It has never seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed
+packages.
 """
 
 import gc

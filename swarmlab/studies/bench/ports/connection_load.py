@@ -3,7 +3,7 @@
 `connection_load.py tcp|udp|vanishing HOST:PORT,... RATE TIMEOUT`
 
 They ask the addresses in turn, whatever the answers are, until their owner sends a message. Then they send a list of
-all requests, which `swarmlab.studies.bench.ports.outages` reads. The module imports little of swarmlab, so that it starts
+all requests, which `outages.py` reads. The module imports little of swarmlab, so that it starts
 quickly. If HOST is a name, each request sends a query for it to the first server of /etc/resolv.conf.
 """
 
