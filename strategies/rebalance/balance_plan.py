@@ -114,7 +114,12 @@ class BalancePlan:
     def _relieve_by_usage(self, load: MeasuredLoad, branch: ClusterView) -> ClusterView:
         """Return the branch after the moves that lower the cost by measured usage."""
         price = self._move_price
-        sources = load.usable if self._is_uneven(branch) else load.find_sources(price / 2)
+        if self._is_uneven(branch):
+            sources = load.usable
+        elif self._plans or load.may_gain(price):
+            sources = load.find_sources(price / 2)
+        else:
+            return branch
         if sources.any() and (plans := self._movable_plans(branch, sources)):
             for is_exact in (False, True):
                 search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
@@ -321,11 +326,14 @@ class BalancePlan:
 
     def _movable_plans(self, branch: ClusterView, sources: Flags | None = None) -> list[ServicePlan]:
         """Return the plans that a search may change. With `sources`, services without a task there need none."""
-        services = self._in_play
-        if sources is not None:
+        if sources is None:
+            services = self._in_play
+        else:
+            services = [*self._view.services.values()]
             counts = np.array([branch.nodes.tasks_of(one.id) for one in services]).reshape(len(services), len(sources))
             found = zip(services, counts[:, sources].sum(axis=1).tolist(), strict=True)
-            services = [one for one, is_there in found if is_there or one.id in self._plans]
+            concerned = (one for one, is_there in found if is_there or one.id in self._plans)
+            services = [one for one in concerned if not self._restored.objection(one)]
         plans = (self._plan_of(service, branch) for service in services if not self._is_depended_pod(service))
         return [plan for plan in plans if plan.settles]
 

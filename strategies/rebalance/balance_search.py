@@ -23,7 +23,7 @@ from swarmlab.plugin import (
 
 from .leveling import ServicePlan
 from .measured_load import MeasuredRoom
-from .node_load import NodeLoadModel
+from .node_load import TIE_DIVISOR, NodeLoadModel
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 1
@@ -89,8 +89,8 @@ class BalanceSearch:
         """Set the costs, and return `heights` for the search. `tasks`: those of the problem, as `load` has them."""
         problem, others = self._problem, load.amounts - np.einsum("rg,ng->rn", needs, tasks)
         problem.loads, problem.price = list(needs), price
-        # Of equal moves, the one to the lightest node wins. That gain is too small to pay for a move.
-        problem.node_cost = lambda nodes, own, _: load.measure(nodes, others.take(nodes, axis=1) + own, price / 100)
+        within = price / TIE_DIVISOR
+        problem.node_cost = lambda nodes, own, _: load.measure(nodes, others.take(nodes, axis=1) + own, within)
         problem.limit[~load.usable] = problem.held[~load.usable]
         return lambda own: load.heights(others + own)
 

@@ -27,7 +27,7 @@ from swarmlab.plugin import (
     TaskView,
 )
 
-from .node_load import NodeLoadModel
+from .node_load import TIE_DIVISOR, NodeLoadModel
 
 #: Usage is the median of so many samples, or of `WINDOW` if that has more. A spike of half that time has no effect.
 SAMPLES, MEDIAN = 12, 0.5
@@ -137,6 +137,11 @@ class MeasuredLoad(NodeLoadModel):
     def shares(self, amounts: Floats) -> Floats:
         """Return the share of its CPU and of its memory that each node uses with these amounts."""
         return amounts[:2] / self._total
+
+    def may_gain(self, price: float) -> bool:
+        """Return whether a move could pay its price. It gains at most the whole cost of its two nodes."""
+        costs = self.measure(np.arange(len(self.usable)), self.amounts, price / TIE_DIVISOR)
+        return bool(np.sort(costs)[-2:].sum() > price)
 
     def find_sources(self, least: float) -> Flags:
         """Return the nodes that cost more than `least`; or all, since a cold or overloaded one may need any task."""

@@ -16,6 +16,8 @@ from .memory_load import MemoryLoad
 
 #: Smaller differences of shares are rounding errors.
 NOTHING = 1e-9
+#: Of equal moves, the one to the lightest node wins. That weighs this part of a move's price, too little to pay for it.
+TIE_DIVISOR = 100
 #: Least scale of the resources other than memory.
 LEAST_SCALE = 0.5
 #: Levelling fills a small node at most so far above the cluster's share.
@@ -57,6 +59,8 @@ class NodeLoadModel(ABC):
 
     def changes(self, needs: Floats, sources: Ints, targets: Ints) -> Floats:
         """Return the change of the excess with each of some moves that are made one after the other."""
+        if not len(sources):
+            return np.zeros(0)
         # Two steps for each move, sorted by node: one task less on the source, one more on the target.
         nodes = np.stack((sources, targets), axis=1).ravel()
         order = nodes.argsort(kind="stable")
