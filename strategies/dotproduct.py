@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, NodeTable, PluginError, Scores, Strategy
+from swarmlab.plugin import ClusterView, Group, NodeTable, PluginError, Scores, Strategy, resource_columns, share
 
-from .score_columns import as_steps_array, build_scores, resource_columns, share
+from .score_columns import as_steps_array, build_scores
 
 
 class DotProduct(Strategy):

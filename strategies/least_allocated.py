@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
+from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, resource_columns, share
 
-from .score_columns import build_scores, check_weights, resource_columns, share
+from .score_columns import build_scores, check_weights
 
 
 class LeastAllocated(Strategy):

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, Ints, Placement, Plan, Strategy, split_device_request
+from swarmlab.plugin import ClusterView, Group, Ints, Placement, Plan, Strategy, place_in_turn, split_device_request
 
 
 class Random(Strategy):
@@ -17,7 +17,7 @@ class Random(Strategy):
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a random plan. Preferences and scores have no effect."""
-        return self._in_turn(groups, view, _place_randomly)
+        return place_in_turn(groups, view, _place_randomly)
 
     def formula(self) -> str:
         return "every node with room is equally likely"

@@ -1,6 +1,4 @@
-"""Helpers of scoring strategies: resource columns, shares and scores."""
-
-from collections.abc import Iterator
+"""Helpers of scoring strategies: their parameters and scores."""
 
 import numpy as np
 
@@ -9,11 +7,10 @@ from swarmlab.plugin import (
     ClusterView,
     Floats,
     Group,
-    Ints,
-    NodeTable,
     PluginError,
     Scores,
-    split_device_request,
+    resource_columns,  # noqa: F401 - Copies of the strategies of release 0.5 import it from here.
+    share,  # noqa: F401 - likewise
 )
 
 #: Weight of a node's number of tasks beside its resources: small enough to decide only ties.
@@ -41,33 +38,6 @@ def check_weights(strategy: str, cpu_weight: float, memory_weight: float, generi
             raise PluginError(strategy, "", f"{parameter} is {weight:g}, wanted 0 or more")
     if cpu_weight + memory_weight <= 0:
         raise PluginError(strategy, "", "cpu_weight and memory_weight are both 0, wanted one above 0")
-
-
-def resource_columns(
-    group: Group, nodes: NodeTable, *, every_device: bool = False
-) -> Iterator[tuple[str, Ints, Ints, int]]:
-    """Return (kind, total, free, need of one task) for "cpu", "memory" and the other resources that the group requests.
-
-    Device families are in thousandths, summed over their devices. `every_device` adds all families in the cluster.
-    """
-    wanted = group.reservation
-    yield "cpu", nodes.cpu_total, nodes.cpu_free, wanted.nano_cpus
-    yield "memory", nodes.memory_total, nodes.memory_free, wanted.memory_bytes
-    for kind, need in sorted(wanted.generic.items()):
-        yield kind, nodes.generic_total(kind), nodes.generic_free(kind), need
-    for family in nodes.device_families if every_device else wanted.devices:
-        width, depth = split_device_request(wanted.devices.get(family, 0))
-        yield family, nodes.family_total(family), nodes.family_free(family), width * depth
-
-
-def share(amount: Ints | int, total: Ints) -> Floats:
-    """Return `amount` / `total` for each node, clipped to [0, 1]; 0 if the total is 0."""
-    if len(total) and total.item(total.argmin()) > 0:
-        # The same, in half the time.
-        whole: Floats = amount / total
-        return whole.clip(0.0, 1.0, out=whole)
-    found: Floats = np.where(total > 0, np.clip(amount / np.maximum(total, 1), 0.0, 1.0), 0.0)
-    return found
 
 
 def build_scores(values: Floats, group: Group, view: ClusterView, steps: Floats | int = 0) -> Scores:

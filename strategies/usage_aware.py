@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from swarmlab.plugin import SECOND, ClusterView, Duration, Group, NodeTable, PluginError, Scores, Strategy
+from swarmlab.plugin import SECOND, ClusterView, Duration, Group, NodeTable, PluginError, Scores, Strategy, share
 
-from .score_columns import build_scores, share
+from .score_columns import build_scores
 
 
 class UsageAware(Strategy):

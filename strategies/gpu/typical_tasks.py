@@ -21,6 +21,7 @@ from swarmlab.plugin import (
     Strategy,
     Term,
     parse_term,
+    place_in_turn,
     split_device_request,
     spread_over,
 )
@@ -90,7 +91,7 @@ class TypicalTaskStrategy(Strategy, ABC):
             # All batches of a round have the same typical tasks.
             self._update_typical(self._weights_of(batched or groups, view), view)
         self._batched = batched
-        return self._in_turn(groups, view, self._place_group)
+        return place_in_turn(groups, view, self._place_group)
 
     @abstractmethod
     def _on_typical(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:

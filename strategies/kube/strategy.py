@@ -22,6 +22,7 @@ from swarmlab.plugin import (
     ServiceView,
     Strategy,
     merge_scores,
+    place_in_turn,
     read_only,
 )
 
@@ -98,7 +99,7 @@ class Kube(Strategy):
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan that places one task after the other."""
-        return self._in_turn(groups, view, self._place_group)
+        return place_in_turn(groups, view, self._place_group)
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Return the total of each node, divided by the highest possible one; 0 for nodes without room."""

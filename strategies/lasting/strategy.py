@@ -23,12 +23,14 @@ from swarmlab.plugin import (
     TaskView,
     Trigger,
     merge_scores,
+    place_in_turn,
+    resource_columns,
     spread_over,
 )
 
 from ..best_fit import BestFit
 from ..rebalance.strategy import Rebalance
-from ..score_columns import build_scores, resource_columns
+from ..score_columns import build_scores
 from .lifetimes import HORIZON, ForecastCache, LifetimeForecast, expected_seconds, size_of
 
 PRINCIPLE = "fill what stays in use, let the rest run empty"
@@ -100,7 +102,7 @@ class Lasting(Strategy):
                 empty[:], added[:] = empty * (1 - added), 0
             return placement
 
-        return self._in_turn(groups, view, place_group)
+        return place_in_turn(groups, view, place_group)
 
     def _fill(self, group: Group, view: ClusterView, alone: Floats, later: int) -> Placement:
         """Place one group. `later`: tasks of the same size in the later groups, which will follow it to its nodes."""

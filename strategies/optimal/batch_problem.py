@@ -11,11 +11,10 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import FAILURES, ClusterView, Counts, Floats, Group, Ints, Placement, Plan, level
+from swarmlab.plugin import FAILURES, ClusterView, Counts, Floats, Group, Ints, Placement, Plan, level, resource_columns
 
 from ..rebalance.leveling import spread_branches
 from ..rebalance.node_load import free_resources, total_resources
-from ..score_columns import resource_columns
 from .affinity_model import AffinityModel, allowed_nodes, group_choices
 from .cpsat import create_goal, value_of
 from .proofs import count_fitting, count_needed

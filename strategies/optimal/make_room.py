@@ -5,10 +5,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, Trigger, UnmovedService
+from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, Trigger, UnmovedService, resource_columns
 
 from ..rebalance.refusal_texts import format_count, format_names, shortage
-from ..score_columns import resource_columns
 from ..spread import Spread
 from .room_problem import RoomProblem
 from .room_search import NEVER, RoomSearch, fixed_refusals, stay_reasons

@@ -10,10 +10,9 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, Ints, Move, Moves, Placement, Plan, TaskView
+from swarmlab.plugin import ClusterView, Group, Ints, Move, Moves, Placement, Plan, TaskView, resource_columns
 
 from ..rebalance.node_load import free_resources
-from ..score_columns import resource_columns
 from .batch_problem import rows_by_port
 from .cpsat import create_goal
 from .room_search import RoomSearch, find_targets, fixed_refusals, room_reason

@@ -28,10 +28,10 @@ from swarmlab.plugin import (
     TaskId,
     TaskView,
     Trigger,
+    resource_columns,
 )
 
 from ..rebalance.leveling import ServiceTasks
-from ..score_columns import resource_columns
 
 #: Most sets of tasks that one search moves to see whether there is room then.
 TRIES = 400

@@ -4,9 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, Placement, Plan, Proof, level
-
-from ..spread import recent_failures
+from swarmlab.plugin import ClusterView, Group, Placement, Plan, Proof, level, recent_failures
 
 
 def solve_without_search(

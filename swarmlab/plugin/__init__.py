@@ -109,9 +109,11 @@ from swarmlab.plugin.nodes import (
     tightest,
 )
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
+from swarmlab.plugin.placing import SortKeys, fill_nodes, level_nodes, place_in_turn, rank_nodes, recent_failures
 from swarmlab.plugin.plain_cluster import PlainCluster
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
+from swarmlab.plugin.resource_shares import resource_columns, share
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.running_problem import RunningProblem
 from swarmlab.plugin.search_problem import DomainRule, SearchProblem
@@ -206,6 +208,14 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "declared_run_time",
     "families",
     "family_asked",
+    "SortKeys",
+    "place_in_turn",
+    "fill_nodes",
+    "level_nodes",
+    "rank_nodes",
+    "recent_failures",
+    "resource_columns",
+    "share",
     "fill",
     "level",
     "merge_scores",

@@ -1,8 +1,7 @@
 """Base class of strategies: a strategy decides how many tasks each node gets."""
 
 import heapq
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 import numpy as np
@@ -21,17 +20,15 @@ from swarmlab.plugin.decisions import (
     Proof,
     Scores,
     Trigger,
-    read_only,
 )
-from swarmlab.plugin.filling import first_node, spread_over
+from swarmlab.plugin.filling import spread_over
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_on_node
 from swarmlab.plugin.views import ClusterView
 
 #: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.
 API: tuple[int, int] = (1, 2)
-#: Counts of a placement of one task.
-_ONE = read_only(np.ones(1, np.int64))
 #: Allowed values of `Strategy.aim`.
 AIMS = ("", "none", "spread", "pack")
 
@@ -99,7 +96,7 @@ class Strategy(RenamedMembers):
         Returns:
             Placements that fit when applied in order. The host validates them.
         """
-        return self._in_turn(groups, view, self._best_first)
+        return place_in_turn(groups, view, self._best_first)
 
     def plan_in_background(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups | None:  # noqa: ARG002
         """Start planning `groups` in the background, for strategies that need long to decide.
@@ -166,35 +163,15 @@ class Strategy(RenamedMembers):
         """
         return ""
 
-    @staticmethod
-    def _in_turn(
-        groups: Sequence[Group], view: ClusterView, placed: Callable[[Group, ClusterView], Placement | None]
-    ) -> Plan:
-        """Return a plan that places one group after the other, each in the room that the earlier ones leave."""
-        placements = []
-        for group in groups:
-            if group.job and view.capacity(group).sum() < group.count:
-                continue
-            placement = placed(group, view)
-            if placement is not None and len(placement.nodes):
-                placements.append(placement)
-                # Branch after the last group too: validating the plan reuses these branches, and else creates all of
-                # them again.
-                view = view.after(placement) if len(groups) > 1 else view
-        return Plan(tuple(placements))
-
-    @staticmethod
-    def _on_first_node(group: Group, capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> Placement | None:
-        """Return the placement of one task on the node with room that has the lowest keys; None if there is none."""
-        node = first_node(capacity, keys)
-        return None if node is None else Placement(group.id, _as_array(node), _ONE)
+    # Copies of the shipped strategies of release 0.5 call these.
+    _in_turn, _on_first_node = staticmethod(place_in_turn), staticmethod(place_on_first_node)
 
     def _best_first(self, group: Group, view: ClusterView) -> Placement | None:
         capacity = view.capacity(group)
         if not np.count_nonzero(capacity):
             return None
         if group.count == 1 and not group.preferences:
-            return self._on_first_node(group, capacity, (-view.scores(group),))
+            return place_on_first_node(group, capacity, (-view.scores(group),))
         nodes, levels, branch = view.nodes, [view.scores(group)], view
         is_local = (is_node_local(type(self)) or type(self).score is Strategy.score) and view.has_static_scorers
 
@@ -205,7 +182,7 @@ class Strategy(RenamedMembers):
             held = np.zeros(len(inside), np.int64)
             while held.sum() < count and (room := capacity[inside] - held).any():
                 held[best := np.where(room > 0, branch.scores(group)[inside], -np.inf).argmax()] += 1
-                branch = branch.after(Placement(group.id, _as_array(inside.item(best)), _ONE))
+                branch = branch.after(place_on_node(group, inside.item(best)))
             return held
 
         if not group.preferences:
@@ -217,12 +194,6 @@ class Strategy(RenamedMembers):
 def is_node_local(cls: type) -> bool:
     """Return `Strategy.is_node_local` of exactly this class."""
     return vars(cls).get("is_node_local") is True
-
-
-@cache
-def _as_array(node: int) -> Ints:
-    """Return the nodes of a placement on one node. Placements share them: a new array takes ten times as long."""
-    return read_only(np.array([node], np.int64))
 
 
 def _best_of(inside: Ints, count: int, group: Group, view: ClusterView, capacity: Ints, levels: list[Floats]) -> Ints:

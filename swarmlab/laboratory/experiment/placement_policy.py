@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     Placement,
     Plan,
     Strategy,
+    place_in_turn,
     read_only,
     spread_over,
 )
@@ -86,7 +87,7 @@ class PlacementPolicy(Strategy):
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan with the chosen node of each task."""
-        return self._in_turn(groups, view, self._place_group)
+        return place_in_turn(groups, view, self._place_group)
 
     def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
         capacity = view.capacity(group)

@@ -5,18 +5,24 @@ import random
 import numpy as np
 import pytest
 from msgspec.structs import replace
-from swarmlab_strategies.binpack import _pack
-from swarmlab_strategies.score_columns import share
-from swarmlab_strategies.spread import spread
 
-from swarmlab.plugin import Host, Placement, ServiceId, with_default_plugins
+from swarmlab.plugin import Host, Placement, ServiceId, fill, share, spread_over, with_default_plugins
 from swarmlab.studies.bench.scheduler import ALL_HOOKS
 from swarmlab.testing import random_case
 
 
+def sort_all(strategy, group, view):
+    order, capacity = np.lexsort(strategy.order(group, view)[::-1]), view.capacity(group)
+
+    def leaf(inside, count):
+        return fill(order[np.isin(order, inside)], capacity, count)[inside]
+
+    return spread_over(group.preferences, view.nodes, view.nodes.tasks_of(group.service), capacity, 1, leaf)
+
+
 @pytest.mark.parametrize("plugins", [(), (ALL_HOOKS,)], ids=["plain", "all-hooks"])
-@pytest.mark.parametrize(("strategy", "general"), [("spread", spread), ("binpack", _pack)])
-def test_one_task_gets_the_node_that_the_general_way_gives(strategy, general, plugins) -> None:
+@pytest.mark.parametrize("strategy", ["spread", "binpack"])
+def test_one_task_gets_the_node_that_the_general_way_gives(strategy, plugins) -> None:
     rng = random.Random(1)
     host = Host.load(strategy, with_default_plugins(plugins), strict=True)
     for _ in range(60):
@@ -26,7 +32,7 @@ def test_one_task_gets_the_node_that_the_general_way_gives(strategy, general, pl
             one = replace(group, id=f"one:{number}", count=1, service=rng.choice((group.service, ServiceId(""))))
             refused = [any(refusal.mask[at] for refusal in view.refusals(one)) for at in range(len(view.nodes))]
             assert view.capacity(one).tolist() == [int(not is_refused) for is_refused in refused]
-            wanted = Placement.of(one.id, general(one, view))
+            wanted = Placement.of(one.id, sort_all(host.strategy, one, view))
             plan, _ = host.place([one], view)
             assert [at for placement in plan.placements for at in placement.nodes.tolist()] == wanted.nodes.tolist()
             view = view.after(plan)

@@ -1,0 +1,113 @@
+"""Building blocks of `Strategy.place`, for a strategy that sorts the nodes. Since plugin API 1.2."""
+
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import TypeAlias, cast
+
+import numpy as np
+
+from swarmlab.plugin.decisions import Counts, Floats, Ints, Placement, Plan, read_only
+from swarmlab.plugin.filling import fill, first_node, level, spread_over
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.nodes import FAILURES
+from swarmlab.plugin.views import ClusterView
+
+#: Columns with a number for each node. The lowest comes first, later columns break ties, and then the lower id wins.
+SortKeys: TypeAlias = tuple[Ints | Counts | Floats, ...]
+#: Counts of a placement of one task.
+_ONE = read_only(np.ones(1, np.int64))
+
+
+def place_in_turn(
+    groups: Sequence[Group], view: ClusterView, place_group: Callable[[Group, ClusterView], Placement | None]
+) -> Plan:
+    """Return a plan that places one group after the other, each in the room that the earlier ones leave."""
+    placements = []
+    for group in groups:
+        if group.job and view.capacity(group).sum() < group.count:
+            continue
+        placement = place_group(group, view)
+        if placement is not None and len(placement.nodes):
+            placements.append(placement)
+            # Branch after the last group too: validating the plan reuses these branches, and else creates all of
+            # them again.
+            view = view.after(placement) if len(groups) > 1 else view
+    return Plan(tuple(placements))
+
+
+def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
+    """Return a placement that fills one node after the other. Spread preferences choose the branch first."""
+    nodes, capacity = view.nodes, view.capacity(group)
+    if group.count == 1 and not group.preferences:
+        return place_on_first_node(group, capacity, keys)
+    order = np.lexsort(keys[::-1])
+    if not group.preferences:
+        return Placement.of(group.id, fill(order, capacity, group.count))
+
+    def fill_branch(inside: Ints, count: int) -> Ints:
+        among = np.zeros(len(nodes), np.bool_)
+        among[inside] = True
+        return fill(order[among[order]], capacity, count)[inside]
+
+    own = nodes.tasks_of(group.service)
+    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, fill_branch))
+
+
+def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
+    """Return a placement that gives each task to the node that is then first. Spread preferences choose its branch.
+
+    There are three keys or more. The second one is a count, which each task raises by one. The others stay as they are.
+
+    Raises:
+        ValueError: There are fewer keys, or the second one is no count.
+    """
+    if len(keys) < 3 or keys[1].dtype.kind not in "iu":
+        seen = ", ".join(key.dtype.name for key in keys)
+        raise ValueError(f"level_nodes got the keys ({seen}), wanted three or more, the second one a count of tasks")
+    capacity, preferences = view.capacity(group), view.spread_preferences(group)
+    if group.count == 1 and not preferences:
+        return place_on_first_node(group, capacity, keys)
+    tiers, heights, ties = keys[0], cast("Ints", keys[1]), keys[2:]
+    has_tiers = np.count_nonzero(tiers)
+    if not (has_tiers or preferences):
+        return Placement.of(group.id, level(heights, capacity, group.count, ties))
+
+    def level_branch(inside: Ints, count: int) -> Ints:
+        counts, within = np.zeros(len(inside), np.int64), tuple(key[inside] for key in ties)
+        for tier in np.unique(tiers[inside]) if has_tiers else [0]:
+            room = np.where(tiers[inside] == tier, capacity[inside], 0)
+            counts += level(heights[inside], room, count - int(counts.sum()), within)
+        return counts
+
+    own = view.nodes.tasks_of(group.service)
+    return Placement.of(group.id, spread_over(preferences, view.nodes, own, capacity, group.count, level_branch))
+
+
+def rank_nodes(keys: SortKeys) -> Ints:
+    """Return the order as one number for each node, from 0. Nodes with equal keys have equal numbers."""
+    return np.unique(np.transpose(keys), axis=0, return_inverse=True)[1].ravel()
+
+
+def recent_failures(group: Group, view: ClusterView) -> Ints | Counts:
+    """Return the failures of this kind of task on each node in the last five minutes; 0 for fewer than `FAILURES`."""
+    failures = view.nodes.failures_of(group)
+    if not group.service or not np.count_nonzero(failures):
+        return failures
+    return np.where(failures < FAILURES, 0, failures).astype(np.int64)
+
+
+def place_on_first_node(group: Group, capacity: Ints, keys: SortKeys) -> Placement | None:
+    """Return the placement of one task on the node with room that has the lowest keys; None if there is none."""
+    node = first_node(capacity, keys)
+    return None if node is None else place_on_node(group, node)
+
+
+def place_on_node(group: Group, node: int) -> Placement:
+    """Return the placement of one task."""
+    return Placement(group.id, _as_array(node), _ONE)
+
+
+@cache
+def _as_array(node: int) -> Ints:
+    """Return the nodes of a placement on one node. Placements share them: a new array takes ten times as long."""
+    return read_only(np.array([node], np.int64))
