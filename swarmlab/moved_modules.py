@@ -24,6 +24,12 @@ MOVED = _within(
     {
         # The paths of release 0.5.
         **_into("formats", "", "docker_json kubernetes"),
+        **_into("formats", "cli", "compose"),
+        **_into("formats.notation", "cli", "key_values"),
+        **_into("formats.notation", "cli.service", "mounts ports references"),
+        **_into("formats.notation", "edges", "terminal"),
+        "cli.service.fields": "formats.notation.spec_fields",
+        "cli.service.values": "formats.notation.service_values",
         **_into("framework", "", "component metrics process store"),
         "edges.plugins": "plugin.hosting.processes",
         **_into("plugin.hosting.queues", "plugin.hosting", "availability_profile cluster_turn counting_turn"),

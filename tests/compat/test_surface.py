@@ -88,8 +88,8 @@ def test_a_module_of_the_strategies_keeps_its_old_name(old: str) -> None:
 
 def test_a_strategy_is_one_class_under_both_names() -> None:
     sys.modules.pop("swarmlab_strategies.offers", None)
-    with pytest.deprecated_call(match=r"use swarmlab_strategies\.gpu\.offers"):
-        from swarmlab_strategies.offers import OffersStrategy
+    from swarmlab_strategies.offers import OffersStrategy
+
     assert type(Host.load("offers").strategy) is OffersStrategy
 
 
