@@ -62,6 +62,13 @@ def test_other_tasks_are_placed_as_by_docker(crowded, flags, first):
     assert list(cluster.running("db")) in (["w2"], ["w3"])
 
 
+def test_another_spelling_of_the_folder_keeps_the_node(crowded):
+    cluster = crowded("--mount type=bind,source=/srv/rows/,target=/data")
+    cluster.type("service update --mount-add type=bind,source=/srv/rows,target=/data db")
+    cluster.pass_time("1m")
+    assert cluster.running("db") == {"w1": 1}
+
+
 def test_the_model_of_a_docker_swarm_follows_docker(crowded):
     cluster = crowded(VOLUME)
     cluster.in_server(

@@ -1,6 +1,7 @@
 """The nodes that have the local data of a slot. The orchestrator notes them on a new task, for the scheduler."""
 
 from collections.abc import Callable, Iterable, Sequence
+from posixpath import normpath
 from typing import Any
 
 import msgspec
@@ -43,7 +44,8 @@ def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
 def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = ()) -> set[str]:
     """Return the volumes and folders that a task writes, and that the next one finds only on the same node."""
     mounts = (each for each in find_mounted_data(spec) if each.is_local and each.is_writable and each.source)
-    return {each.source for each in mounts if ".Task." not in each.template and not is_below(each.source, shared)}
+    sources = (each.source for each in mounts if ".Task." not in each.template)
+    return {normpath(source) for source in sources if not is_below(source, shared)}
 
 
 def find_binding_data(spec: api.ServiceSpec, shared: Iterable[str] = ()) -> set[str]:
