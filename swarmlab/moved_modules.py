@@ -132,4 +132,4 @@ class MovedModuleImporter:
     def get_code(self, fullname: str) -> CodeType | None:
         """Return the code for `python -m`: a running node of an earlier release starts its relay in this way."""
         spec = self.find_spec(fullname)
-        return spec and spec.loader_state.loader.get_code(spec.loader_state.name)
+        return spec.loader_state.loader.get_code(spec.loader_state.name) if spec else None

@@ -1,6 +1,6 @@
 """Simulation: a whole cluster in virtual time.
 
-It simulates each message. Workloads need only the decisions, and run on `manager/virtual_cluster.py`.
+It simulates each message. Workloads need only the decisions, and run on `swarmlab.control_plane.virtual`.
 
 Duty: models of networks, disks and tasks, scenarios, fault injection, invariant checks.
 Takes: a configuration with a seed, or a scenario file; a `Host` with the strategy and plugins.

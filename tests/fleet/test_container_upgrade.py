@@ -1,11 +1,15 @@
 """A cluster with containers is upgraded as the manual says. Then its node processes restart slowly."""
 
+import os
+import shutil
+import signal
 import time
+from pathlib import Path
 
 import pytest
 from interop.hosts import engine_programs
 
-from fleet.earlier_release import unpack_release
+from fleet.earlier_release import PACKAGES, ROOT, unpack_release
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
 from swarmlab.studies.bench.node_cluster import NodeCluster
 from swarmlab.studies.bench.polling import wait_until
@@ -34,7 +38,24 @@ volumes: {rows: {}}
 """
 
 
-@pytest.mark.parametrize(("commit", "managers"), [("e66017d7", 1), ("65868993", 3)])
+def replace_files(release, host):
+    """Do what pip does under running nodes. Then one of them starts a child process by its earlier path."""
+    for folder, package in PACKAGES.items():
+        shutil.rmtree(release / package)
+        (release / package).symlink_to(ROOT / folder)
+
+    def find_overlay_processes():
+        return {pid for pid in host.pids() if "swarmlab.overlay.main" in read_text(Path(f"/proc/{pid}/cmdline"))}
+
+    (killed,) = find_overlay_processes()
+    os.kill(killed, signal.SIGKILL)
+    wait_until(lambda: find_overlay_processes() - {killed}, "the node has started another overlay process")
+    started = find_overlay_processes()
+    time.sleep(10)
+    assert started <= find_overlay_processes()
+
+
+@pytest.mark.parametrize(("commit", "managers"), [("e66017d7", 1), ("65868993", 3), ("93b44606", 3)])
 def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, managers):
     (stack := tmp_path / "stack.yml").write_text(STACK)
     (tmp_path / "dockerd").write_text(DOCKERD)
@@ -44,7 +65,8 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
         assert len({host.docker("info", "--format", "{{.ID}}") for host in hosts}) == len(NODES)
         for host in hosts:
             host.import_busybox("redis", programs=("redis-server", "redis-cli"))
-        earlier = NodeCluster(hosts, managers, FLAGS, version=unpack_release(commit, tmp_path))
+        release = unpack_release(commit, tmp_path)
+        earlier = NodeCluster(hosts, managers, FLAGS, version=release)
         earlier.create()
         for name in ("n1", "n3"):
             earlier.docker("node", "update", "--availability", "drain", name)
@@ -70,6 +92,8 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
                 assert cluster.exec(server, "wget", "-qO-", "http://web/hostname")
 
         before = tasks()
+        if commit == "93b44606":
+            replace_files(release, hosts["n2"])
         earlier.cli("swarm", "update", "--dispatcher-heartbeat", "30s")
         earlier.cli("rebalance", "pause")
         time.sleep(6)

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.plugin import (
+    FAILURES,
     ClusterView,
     Flags,
     Floats,
@@ -66,10 +67,6 @@ def _amounts(group: Group, nodes: NodeTable, resource: str) -> tuple[Ints, Ints,
     if resource in nodes.device_families:
         return nodes.family_total(resource), nodes.family_free(resource), wanted.devices.get(resource, 0)
     return nodes.generic_total(resource), nodes.generic_free(resource), wanted.generic.get(resource, 0)
-
-
-#: Number of recent failures of a kind of task after which its tasks avoid the node.
-FAILURES = 5
 
 
 class PlacementPolicy(Strategy):

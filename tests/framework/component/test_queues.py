@@ -157,10 +157,10 @@ def test_components_propose_changes_with_the_queue() -> None:
     root = Path(swarmlab.__file__).parent
     found = {
         str(path.relative_to(root))
-        for folder in ("component", "manager", "ca", "agent")
+        for folder in ("framework/component", "scheduling", "control_plane")
         for path in (root / folder).rglob("*.py")
         if "Propose(" in path.read_text()
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "Propose"
     }
-    assert found == {"component/runner.py", "ca/authority.py"}
+    assert found == {"framework/component/runner.py", "control_plane/ca/authority.py"}

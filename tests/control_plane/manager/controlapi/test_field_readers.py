@@ -107,11 +107,11 @@ def test_the_list_has_every_field() -> None:
 @pytest.mark.parametrize("field", [field for field, reader in LISTED.items() if "/" in reader])
 def test_the_module_that_acts_on_a_field_reads_it(field: str) -> None:
     if field in IN_CONTAINER:
-        assert LISTED[field] == "executors/docker/container.py"
+        assert LISTED[field] == "own_cluster/executors/docker/container.py"
         return
     module = LISTED[field]
     if field.startswith(SENT_WHOLE):
-        assert module == "executors/docker/container.py"
+        assert module == "own_cluster/executors/docker/container.py"
         field = ".".join(field.split(".")[:4])
     assert field.rpartition(".")[2] in _attributes(module), f"{module} does not read {field}"
 
