@@ -28,8 +28,12 @@ NOT_RUN = {"minutes", "registry", *ON_HOSTS}
 KUBERNETES = "kubernetes"
 #: {command: further arguments}. The samples of the manual are simple, so a few random clusters show their faults.
 FEWER_CASES = {("plugin", "check"): ("--cases", "6")}
+#: Marks a block that follows a `sh` block, and shows what its last command prints.
+OUTPUT = "text output"
 _HEADING_OR_BLOCK = re.compile(
-    r"^#+ (?P<heading>[^\n]+)$|^```(?P<info>[^\n]*)\n(?P<body>.*?)^```$", re.MULTILINE | re.DOTALL
+    r"^#+ (?P<heading>[^\n]+)$|^```(?P<info>[^\n]*)\n(?P<body>.*?)^```$"
+    rf"(?:\n+```{OUTPUT}\n(?P<output>.*?)^```$)?",
+    re.MULTILINE | re.DOTALL,
 )
 
 
@@ -42,6 +46,18 @@ class DocCommand(NamedTuple):
     exit_code: int = 0
     #: The nearest heading above it.
     heading: str = ""
+    #: The output that the page shows, if any.
+    output: str = ""
+
+    def check_output(self, printed: str) -> None:
+        """Compare the shown output with the real one. A page may wrap lines, and write `...` for omitted ones."""
+        if not self.output:
+            return
+        parts = [r"\s+".join(map(re.escape, part.split())) for part in re.split(r"(?m)^\.\.\.$", self.output)]
+        pattern = ".*".join(rf"^\s*{part}\s*$" if part else "" for part in parts)
+        assert re.fullmatch(pattern, printed, re.MULTILINE | re.DOTALL), (
+            f"{self.text} printed:\n{printed}\nThe page shows:\n{self.output}"
+        )
 
 
 class DocFile(NamedTuple):
@@ -60,17 +76,23 @@ def read_page(path: Path) -> Iterator[DocCommand | DocFile]:
             heading = block["heading"]
             continue
         language, _, name = block["info"].partition(" ")
+        has_output = block["output"] or block["info"] == OUTPUT
+        is_run = language == "sh" and name not in NOT_RUN
+        assert is_run or not has_output, f"{path.name}, '{heading}': '```{OUTPUT}' must follow commands that are run"
         if language != "sh":
             if name:
                 yield DocFile(name, block["body"], heading)
             continue
         marks = sorted((KUBERNETES, *NOT_RUN))
         assert name in {"", *marks}, f"{path.name}: '```sh {name}', wanted one of {marks} after sh"
+        commands = []
         for line in block["body"].replace("\\\n", "").splitlines():
             text, _, comment = line.partition("  #")
             code = re.search(r"exit code (\d+)", comment)
             if text.strip():
-                yield DocCommand(text.strip(), name, int(code[1]) if code else 0, heading)
+                commands.append(DocCommand(text.strip(), name, int(code[1]) if code else 0, heading))
+        yield from commands[:-1]
+        yield commands[-1]._replace(output=block["output"] or "")
 
 
 #: Address of a cluster's page and metrics, if its port is free.
@@ -105,10 +127,15 @@ class Reader:
         self.stop_cluster()
 
     def do(self, step: DocCommand | DocFile) -> None:
-        """Write the file, or run the command and compare its exit code."""
+        """Write the file, or run the command and compare its exit code and its output."""
         if isinstance(step, DocFile):
             (self._folder / step.name).write_text(step.text)
-        elif step.text == "make run":
+        else:
+            step.check_output(self._run(step))
+
+    def _run(self, step: DocCommand) -> str:
+        """Return the output of a command; that of one which stays in the background is empty."""
+        if step.text == "make run":
             recipe = subprocess.run(["make", "-sn", "run"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
             program, *flags = shlex.split(recipe.splitlines()[-1])
             assert program == ".venv/bin/swarmlab"
@@ -121,6 +148,7 @@ class Reader:
             words = with_timeout_flag(shlex.split(step.text)[1:])
             result = run_command([*words, *FEWER_CASES.get(tuple(words[:2]), ())])
             assert result.code == step.exit_code, f"{step.text}: exit code {result.code}\n{result.out}{result.err}"
+            return result.out + result.err
         else:
             text = step.text
             if text.startswith("curl ") and shutil.which("curl") is None:
@@ -132,6 +160,8 @@ class Reader:
             assert result.returncode == step.exit_code, (
                 f"{step.text}: {result.returncode}\n{result.stdout}{result.stderr}"
             )
+            return result.stdout + result.stderr
+        return ""
 
     def start_cluster(self, flags: list[str]) -> None:
         """Run a cluster in the background, and wait until all its workers are ready."""

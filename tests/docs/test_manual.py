@@ -5,6 +5,7 @@ import runpy
 import shlex
 import stat
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,38 @@ def test_commands_of_a_page_work_in_their_order(page: Path, tmp_path: Path, monk
         for step in read_page(page):
             if not isinstance(step, DocCommand) or not step.reason:
                 reader.do(step)
+
+
+@pytest.mark.parametrize(
+    ("shown", "is_right"),
+    [
+        ("moves: 12\nweb: w1 w2\nbetter", True),
+        ("...\nweb: w1\nw2\n...", True),
+        ("moves: 12\n...\nbetter", True),
+        ("moves: 13\n...", False),
+        ("moves: 1\n...", False),
+        ("...\nw1 w2\n...", False),
+        ("moves: 12\nbetter", False),
+        ("moves: 12", False),
+        ("...\nbetter\n...\nmoves: 12\n...", False),
+    ],
+)
+def test_shown_output_must_be_the_real_one(shown: str, is_right: bool, tmp_path: Path, monkeypatch) -> None:
+    page = tmp_path / "page.md"
+    page.write_text(f"```sh\ntrue\nprintf 'moves:  12\\nweb: w1 w2\\nbetter\\n'\n```\n\n```text output\n{shown}\n```\n")
+    first, last = read_page(page)
+    with Reader(tmp_path, monkeypatch) as reader:
+        reader.do(first)
+        with nullcontext() if is_right else pytest.raises(AssertionError, match="The page shows"):
+            reader.do(last)
+
+
+@pytest.mark.parametrize("before", ["It prints:", "```sh minutes\ntrue\n```", "```python\npass\n```"])
+def test_output_that_nothing_would_compare_is_refused(before: str, tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    page.write_text(f"{before}\n```text output\nbetter\n```\n")
+    with pytest.raises(AssertionError, match="must follow commands that are run"):
+        list(read_page(page))
 
 
 ON_KUBERNETES = [page for page in PAGES if any(getattr(step, "reason", "") == KUBERNETES for step in read_page(page))]
