@@ -4,6 +4,8 @@ import re
 from pathlib import Path
 
 import pytest
+from command_line import run_command
+from docs.manual import DocCommand, Reader, read_page
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -22,6 +24,16 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_files")
+def test_simulations_print_what_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The output of `explain` needs a cluster, so test_manual.py compares it."""
+    shown = [step for step in read_page(ROOT / "README.md") if isinstance(step, DocCommand) and step.output]
+    assert [step.text.split()[1] for step in shown] == ["ab", "sim", "explain"]
+    with Reader(tmp_path, monkeypatch) as reader:
+        for step in shown[:-1]:
+            reader.do(step)
+
+
+@pytest.mark.usefixtures("_files")
 @pytest.mark.parametrize("plugins", [(), ("./refill.py",)])
 def test_only_the_plugin_refills_the_returned_node(plugins: tuple[str, ...]) -> None:
     result = simulate(Run(workload="shop.yml", strategy="spread", plugins=plugins, metrics=("moves",)))
@@ -32,6 +44,14 @@ def test_only_the_plugin_refills_the_returned_node(plugins: tuple[str, ...]) -> 
 def test_the_plugin_keeps_packed_services_apart() -> None:
     result = simulate(Run(workload="shop.yml", strategy="binpack", plugins=("./apart.py",), metrics=("tasks",)))
     assert sorted(tasks[-1] for tasks in result.heat) == [0, 0, 2, 4]
+
+
+def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: Path, monkeypatch) -> None:
+    [(moves, gain, command)] = re.findall(r"A node returns.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
+    with Reader(tmp_path, monkeypatch):
+        report = run_command(command.split()).out
+    assert f"it moves {moves} tasks" in report
+    assert re.findall(r"(?m)^imbalance_cpu .* -([\d.]+)%", report) == [gain]
 
 
 def test_tables_name_what_is_shipped() -> None:

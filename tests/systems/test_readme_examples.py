@@ -83,8 +83,9 @@ def test_a_node_returns(system):
 @pytest.mark.long
 @on_both
 def test_the_laboratory(system):
-    reports = [text for line, text in type_section("The laboratory").items() if line.startswith("swarmlab ab ")]
     run("swarmlab demo examples")
+    printed = type_section("The laboratory") | type_section("Try your own workload")
+    reports = [text for line, text in printed.items() if line.startswith("swarmlab ab ")]
     # Only the command after it needs a registry.
     reports += [run(step.text) for step in read_page(README) if step.text.endswith("--grafana")]
     assert ["verdict: better" in report for report in reports] == [True] * 4, reports
