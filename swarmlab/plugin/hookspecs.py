@@ -107,7 +107,7 @@ def swarmlab_gang(group: Group, options: Mapping[str, Any]) -> str | None:
 
 @hookspec
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
-    """Start, reserve for and preempt jobs; the strategy places those that start. Provisional.
+    """Start, reserve for and preempt jobs; the strategy places those that start.
 
     A plugin with this hook is a queue, and a cluster has at most one. It is called while jobs wait: after arrivals,
     ends, changes of nodes, and its timers; also while elastic jobs run.
@@ -119,7 +119,7 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 def swarmlab_power(
     power: NodePower, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> PowerPlan | None:
-    """Return the machines to switch on and off; None: no change. Provisional.
+    """Return the machines to switch on and off; None: no change.
 
     Called only in simulations: at the start, after the changes of each instant, and at `retry_at` of the last result.
     A run has at most one plugin with this hook, which may be its queue.
@@ -128,7 +128,7 @@ def swarmlab_power(
 
 @hookspec
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
-    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: no opinion. Provisional.
+    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: no opinion.
 
     Called only in simulations: at each start and resize, and to estimate an elastic job at other sizes. The speeds of
     several plugins are multiplied. Without any, the speed is `job.size / job.count`.
@@ -143,7 +143,7 @@ def swarmlab_metrics(
     node_periods: Sequence[NodePeriod],
     view: ClusterView,
 ) -> Mapping[str, float] | None:
-    """Return further metrics of a run, {name: value}. Provisional.
+    """Return further metrics of a run, {name: value}.
 
     Called once at the end of a simulation. `node_periods` need machines with a boot time or watts. `view` is the
     cluster at the end, since plugin API 1.1. A name must differ from those of all other metrics.

@@ -11,7 +11,7 @@ PowerState = Literal["on", "booting", "off", "down"]
 
 
 class NodePower(api.Value, frozen=True, eq=False, kw_only=True):
-    """Further columns of the node table, for `swarmlab_power`. Times are nanoseconds. Provisional."""
+    """Further columns of the node table, for `swarmlab_power`. Times are nanoseconds."""
 
     now: api.Instant
     #: Number of tasks without a node.
@@ -32,7 +32,7 @@ class NodePower(api.Value, frozen=True, eq=False, kw_only=True):
 
 
 class PowerPlan(api.Value, frozen=True, eq=False, kw_only=True):
-    """Result of `swarmlab_power`. Nodes are a mask over the node table, or indexes into it. Provisional."""
+    """Result of `swarmlab_power`. Nodes are a mask over the node table, or indexes into it."""
 
     #: Those that are off begin to boot.
     on: Any = ()

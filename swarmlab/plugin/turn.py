@@ -27,7 +27,7 @@ NodeChoice = Flags | Ints | Sequence[int]
 class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstance` in each turn.
     """One decision of a queue. Each call shows in the turn at once, and the scheduler commits them after it.
 
-    Times and durations are nanoseconds. Provisional.
+    Times and durations are nanoseconds.
     """
 
     #: Begins the error for a misspelled member; see `summarize_exception`.

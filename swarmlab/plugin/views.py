@@ -185,7 +185,7 @@ class ClusterView(RenamedMembers, ABC):
     ) -> tuple[TaskView, ...]:
         """Return the tasks that may move now, the newest first; see `move_rules` for the reasons.
 
-        By default, those of all services, for the trigger of the plan. Provisional.
+        By default, those of all services, for the trigger of the plan.
         """
         rules, tasks = self.move_rules, list[TaskView]()
         for found in self.services.values() if service is None else (self.services[service],):
@@ -197,7 +197,7 @@ class ClusterView(RenamedMembers, ABC):
         """Return for each node whether the task may move there now, by itself: with room, guards and hard rules.
 
         A move to a node that is `asleep` wakes it. Budgets and a few other guards need the whole plan. If they refuse
-        all proposed moves, the proposer is called again, and those targets are False. Provisional.
+        all proposed moves, the proposer is called again, and those targets are False.
         """
         if not isinstance(task, TaskView):
             raise api.InvalidSpec(f"move_targets got {task!r}, wanted: a task of view.movable_tasks()")
