@@ -448,7 +448,7 @@ class ClusterView(RenamedMembers, ABC):
         """Return the rank of each node by the other preferences of a pod, 0 for the best; None if all are equal.
 
         `PreferNoSchedule` taints count first, then preferred nodes, then terms about pods. For pods that prefer to be
-        spread by node, only the taints count. Provisional.
+        spread by node, only the taints count.
         """
         return None
 
