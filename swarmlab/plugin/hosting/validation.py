@@ -292,8 +292,8 @@ def validate_standing(given: object, n: int) -> Ints | Floats:
 
 
 def validate_order(given: object, n: int) -> tuple[Ints | Floats, ...]:
-    """Return the sort keys of a strategy."""
-    if not isinstance(given, tuple) or not given:
+    """Return the sort keys of a strategy. From its process, they come as a list."""
+    if not isinstance(given, tuple | list) or not given:
         raise InvalidResult(f"gave {describe_type(given)}, wanted a tuple of at least one row of numbers")
     return tuple([validate_standing(key, n) for key in given])
 

@@ -153,6 +153,18 @@ def test_it_decides_as_inside_the_manager(name: str, folder: Path, process: Plug
     assert found[0] == found[1]
 
 
+@pytest.mark.parametrize("name", ["spread", "binpack"])
+def test_the_copy_of_a_strategy_explains_its_order(name: str, tmp_path: Path, process: PluginProcess) -> None:
+    text = (Path(__file__).parents[4] / f"strategies/{name}.py").read_text()
+    (tmp_path / "mine.py").write_text(text.replace(f'name = "{name}"', 'name = "mine"'))
+    found = []
+    for host in (Host.load(name), Host.load(f"{tmp_path}/mine.py", watch=process, strict=True)):
+        view = a_harness(host).seen()
+        arguments = host.strategy, view.group_of(WEB.id), view
+        found.append([key.tolist() for key in (*host.order(*arguments), host.standing(*arguments))])
+    assert found[0] == found[1]
+
+
 @pytest.mark.parametrize("base", ["kube import Kube", "gpu.fgd import Fgd"])
 def test_it_reads_the_rules_of_pods_as_inside_the_manager(base: str, tmp_path: Path, process: PluginProcess) -> None:
     (tmp_path / "own.py").write_text(f"from swarmlab_strategies.{base} as Base\nclass Own(Base):\n    name = 'own'\n")
