@@ -32,6 +32,7 @@ MOVED = _within(
         "cli.service.values": "formats.notation.service_values",
         **_into("framework", "", "component metrics process store"),
         "edges.plugins": "plugin.hosting.processes",
+        "edges.plugins.plugin_server": "plugin.hosting.processes.earlier_plugin_server",
         **_into("plugin.hosting.queues", "plugin.hosting", "availability_profile cluster_turn counting_turn"),
         **_into("plugin.hosting.queues", "plugin.hosting", "job_placer job_sizes node_profile pool pool_nodes"),
         **_into("plugin.hosting.queues", "plugin.hosting", "queue_nodes queue_runner queue_state tracked_job"),
@@ -104,7 +105,9 @@ def to_present_path(path: str) -> str:
     """Return the present path of a module."""
     # For `from swarmlab.manager import scheduler`, Python joins the package's present name and the earlier module.
     package, _, name = path.rpartition(".")
-    return MOVED.get(f"{to_earlier_path(package)}.{name}") or _translate(path, MOVED)
+    moved = MOVED.get(f"{to_earlier_path(package)}.{name}", path)
+    has_left_package = moved.rpartition(".")[0] != package
+    return moved if has_left_package else _translate(path, MOVED)
 
 
 class MovedModuleImporter:
