@@ -28,7 +28,7 @@ class SwarmKitCase(api.Value, frozen=True, kw_only=True):
 
 
 CASES = (
-    SwarmKitCase(name="1k-10k", nodes=1_000, tasks=10_000, swarmkit=3.9, promised=0.4),
+    SwarmKitCase(name="1k-10k", nodes=1_000, tasks=10_000, swarmkit=3.0, promised=0.4),
     SwarmKitCase(name="10k-100k", nodes=10_000, tasks=100_000, services=1_000, swarmkit=20.6, promised=4.0),
     SwarmKitCase(name="100k-1m", nodes=100_000, tasks=1_000_000, swarmkit=600.0, at_least=True, promised=90.0),
 )
