@@ -199,7 +199,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
 
         with ManualSection("several-machines.md", "Restore one manager") as section:
             since_backup = await list_containers(m2)
-            await m2.type("rm -r /var/lib/swarmlab/certificates /var/lib/swarmlab/control_plane/node.json")
+            await m2.type("rm -r /var/lib/swarmlab/certificates /var/lib/swarmlab/node.json")
             await section.type_all(m2)
             await until_restored()
 

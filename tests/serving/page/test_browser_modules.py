@@ -6,7 +6,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 FOLDER = ROOT / "swarmlab/serving/page/browser"
-SCRIPTS = [*sorted(FOLDER.rglob("*.js")), *FOLDER.rglob("*.ts"), ROOT / "swarmlab/experiment/reports/gantt.js"]
+SCRIPTS = [*sorted(FOLDER.rglob("*.js")), *FOLDER.rglob("*.ts"), ROOT / "swarmlab/laboratory/reports/gantt.js"]
 #: A folder imports only from itself and those before it, as main.js says. "" has the modules beside main.js.
 FOLDERS = ("basics", "scene", "forecast", "pictures", "time_line", "details", "")
 
