@@ -26,6 +26,7 @@ def sort_keys(group: Group, view: ClusterView) -> SortKeys:
     own_tasks = view.nodes.tasks_of(group.service)
     scores_of_plugins = [-view.scores(group)] if view.score_parts(group) else []
     other_tasks = view.nodes.tasks - own_tasks
+    # `level_nodes` adds each placed task to the second key, so that one must stay second.
     return setbacks, own_tasks, *scores_of_plugins, other_tasks
 
 
@@ -42,7 +43,7 @@ class Spread(Strategy):
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         return place_in_turn(groups, view, lambda group, view: level_nodes(group, view, sort_keys(group, view)))
 
-    # The other methods are for `swarmlab explain`.
+    # The other methods only describe the order, as for `swarmlab explain`. A copy may leave them out.
 
     def order(self, group: Group, view: ClusterView) -> SortKeys:
         return sort_keys(group, view)

@@ -46,6 +46,14 @@ ROWS = {
     "swarmlab/laboratory": ("traces", "experiment", "ab", "reports", "*"),
     "swarmlab/studies": ("reproduce", "bench strategy_search"),
 }
+#: {folders: lower packages that they do not import either}
+BARRED = {
+    # These read files and start processes.
+    "plugin scheduling control_plane sim serving/page": "plugin.hosting.processes formats.compose formats.notation",
+    "sim serving/page": "edges serving.http serving.lab_service",
+    # Plugins get views, and formats give values.
+    "plugin formats": "framework.store framework.metrics",
+}
 #: The three parts of the product. Only `ABOVE_PARTS` combines them, and all other packages are their shared core.
 PARTS = {
     "the laboratory": {"sim", "laboratory", "testing", "studies"},
@@ -205,15 +213,14 @@ def test_the_three_parts_do_not_import_each_other() -> None:
     assert _violations(_imports_of_other_parts, paths) == ""
 
 
-def test_a_simulation_has_no_real_edges() -> None:
-    """Of the packages that serve a live cluster, it may use only the page."""
-    paths = [*(ROOT / "swarmlab/sim").rglob("*.py"), *(ROOT / "swarmlab/serving/page").glob("*.py")]
+def test_no_package_imports_what_is_barred_for_it() -> None:
+    def barred(path: Path) -> Iterator[tuple[int, str]]:
+        for folders, packages in BARRED.items():
+            if any(path.is_relative_to(ROOT / "swarmlab" / folder) for folder in folders.split()):
+                others = (each for each in packages.split() if not _module_name(path).startswith(f"swarmlab.{each}"))
+                yield from _imports_of(*(f"swarmlab.{each}." for each in others))(path)
 
-    def edges(path: Path) -> Iterator[tuple[int, str]]:
-        imports = _imports_of("swarmlab.edges.", "swarmlab.serving.")(path)
-        return ((line, name) for line, name in imports if not name.startswith("swarmlab.serving.page."))
-
-    assert _violations(edges, paths) == ""
+    assert _violations(barred, MODULES) == ""
 
 
 def test_no_import_takes_an_earlier_path() -> None:

@@ -116,7 +116,7 @@ class BalancePlan:
         price = self._move_price
         if self._is_uneven(branch):
             sources = load.usable
-        elif self._plans or load.may_gain(price):
+        elif self._plans or load.may_gain(price):  # Without plans, all services are level: only loads can gain.
             sources = load.find_sources(price / 2)
         else:
             return branch

@@ -215,6 +215,6 @@ def configure_logging(
     handler.setFormatter(ConsoleFormatter() if is_console else JsonFormatter())
     levels = levels or {}
     logging.basicConfig(level=levels.get("", "info").upper(), handlers=[handler], force=True)
-    for room in sorted(filter(None, levels)):  # A package comes before those inside it.
+    for room in sorted(filter(None, levels)):  # A package comes before those that were inside it.
         for name in _find_loggers(room):
             logging.getLogger(name).setLevel(levels[room].upper())

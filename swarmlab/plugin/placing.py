@@ -85,7 +85,9 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
 
 def rank_nodes(keys: SortKeys) -> Ints:
     """Return the order as one number for each node, from 0. Nodes with equal keys have equal numbers."""
-    return np.unique(np.transpose(keys), axis=0, return_inverse=True)[1].ravel()
+    order, ranks = np.lexsort(keys[::-1]), np.zeros(len(keys[0]), np.int64)
+    ranks[order[1:]] = np.any([key[order[1:]] != key[order[:-1]] for key in keys], axis=0).cumsum()
+    return ranks
 
 
 def recent_failures(group: Group, view: ClusterView) -> Ints | Counts:

@@ -1,8 +1,10 @@
 """`rebalance` with measured usage, beside other features."""
 
+import random
 from pathlib import Path
 
 import pytest
+from swarmlab_strategies.rebalance.measured_load import MeasuredLoad
 
 from swarmlab.laboratory import run_workload
 
@@ -35,6 +37,19 @@ def outcome(result):
 def test_levelling_overloads_no_node(run, use):
     result = run(machines=["a,32,64GiB,", TWO[1]], events=LATE, tasks=["0,10,web,"], usage=[f"0,web,{use}"])
     assert (result.metrics["moves"], result.metrics["overloaded_time"]) == (2, 0)
+
+
+@pytest.mark.search(8)
+def test_a_skipped_search_would_have_found_nothing(run, seed, monkeypatch):
+    rng = random.Random(seed)
+    workload = {
+        "machines": [f"m{number},4,8GiB," for number in range(4)],
+        "tasks": [f"0,{rng.choice((1, 1, 3))},s{number},{SINGLE}" for number in range(12)],
+        "usage": [f"{at}m,s{number},{rng.random():.2f}," for at in range(0, 180, 10) for number in range(12)],
+    }
+    skipping = run(**workload)
+    monkeypatch.setattr(MeasuredLoad, "may_gain", lambda *_: True)
+    assert run(**workload).log_sha256 == skipping.log_sha256
 
 
 def test_overload_outweighs_levelling(run):

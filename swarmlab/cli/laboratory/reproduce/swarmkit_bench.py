@@ -19,7 +19,7 @@ class SwarmKitCase(api.Value, frozen=True, kw_only=True):
     tasks: int
     #: 0: tasks without a service, as in SwarmKit's cases.
     services: int = 0
-    #: SwarmKit's time in seconds, on the same kind of machine with two cores.
+    #: SwarmKit's time in seconds, on two cores. For the first case, it is the lowest one in README.
     swarmkit: float
     #: SwarmKit was stopped after this time.
     at_least: bool = False

@@ -21,7 +21,7 @@ T = TypeVar("T")
 _RETRY_SECONDS = 0.002
 _LIBRARIES = sys.stdlib_module_names | {"numpy"}
 #: Code of the manager that has no state, and runs for a strategy.
-_FOR_STRATEGIES = ("swarmlab.plugin.filling", "swarmlab.plugin.groups")
+_FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
 _BASE_CLASS = "swarmlab.plugin.strategy"
 #: It decides if another strategy fails, so nothing could replace it.
 _LAST_RESORT = "swarmlab_strategies.spread"

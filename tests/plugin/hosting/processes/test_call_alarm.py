@@ -10,7 +10,7 @@ import swarmlab_strategies.spread
 from swarmlab_strategies.best_fit import BestFit
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
-from swarmlab.plugin import FaultPolicy, Host, Strategy
+from swarmlab.plugin import FaultPolicy, Host, Strategy, placing
 from swarmlab.plugin.hosting.processes.call_alarm import CallInterrupted, run_interruptible
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
@@ -68,6 +68,21 @@ def test_a_slow_shipped_strategy_is_ended_and_spread_decides(
     assert (fault.hook, fault.state) == (method, "open")
     assert vars(host.strategy).keys() == before.keys()
     assert host.strategy._last_left != "half of it"  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(("strategy", "step", "faults"), [("binpack", "fill", 1), ("spread", "level", 0)])
+def test_shared_code_counts_as_its_caller(strategy, step, faults, process, monkeypatch) -> None:
+    # Code of that module, since the frames of a test count as a strategy.
+    names = {**vars(placing), "time": time, "own": getattr(placing, step)}
+    loop = "end = time.thread_time() + 0.5\n    while time.thread_time() < end: pass"
+    exec(f"def slow(*given):\n    {loop}\n    return own(*given)", names)
+    monkeypatch.setattr(placing, step, names["slow"])
+    harness = deploy(Host.load(strategy, watch=process, limits=LIMITS))
+    assert sum(harness.on().values()) == 7
+    assert (
+        sum("was given up" in str(record.fields) for record in harness.records if record.name == "plugin-failed")
+        == faults
+    )
 
 
 def test_the_last_resort_is_never_ended(process: PluginProcess, monkeypatch: pytest.MonkeyPatch) -> None:
