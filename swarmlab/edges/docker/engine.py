@@ -13,6 +13,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.control_plane.agent.exec import LogOptions
+from swarmlab.edges.closing_connector import ClosingConnector
 from swarmlab.edges.docker import address as addresses
 from swarmlab.edges.docker import ssh
 from swarmlab.edges.docker.address import EngineAddress, find_engine
@@ -272,7 +273,7 @@ class Engine:
                 self._ssh = SshDialer(parts)
                 connector = SshConnector(self._ssh)
             else:
-                connector = aiohttp.TCPConnector(limit=0, ssl=self.address.tls or True)
+                connector = ClosingConnector(limit=0, ssl=self.address.tls or True)
             self._session = aiohttp.ClientSession(connector=connector)
         return self._session, base
 

@@ -8,6 +8,7 @@ from typing import Protocol
 
 import aiohttp
 
+from swarmlab.edges.closing_connector import ClosingConnector
 from swarmlab.edges.kubernetes.errors import (
     FailureStatus,
     KubernetesError,
@@ -61,7 +62,7 @@ class ApiTransport:
         self._stream_timeout = aiohttp.ClientTimeout(connect=SILENCE_SECONDS, sock_read=SILENCE_SECONDS)
         self._headers = (("Accept", "application/json"), ("User-Agent", "swarmlab"), *endpoint.headers)
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(ssl=endpoint.tls, limit=0),
+            connector=ClosingConnector(ssl=endpoint.tls, limit=0),
             cookie_jar=aiohttp.DummyCookieJar(),
             read_bufsize=2**20,
         )

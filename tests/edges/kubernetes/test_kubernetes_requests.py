@@ -38,6 +38,21 @@ def test_a_request_is_named_as_a_role_names_it(method, path, words):
     assert describe_request(method, path, {}) == words
 
 
+async def test_a_closed_client_has_no_socket_although_the_server_is_silent(server, connect):
+    server.default = never
+    client = await connect(server.kubeconfig())
+    request = asyncio.ensure_future(client.request("GET", PODS))
+    await until(lambda: server.requests)
+    [used] = client._transport._session.connector._acquired
+    own, servers = used.transport.get_extra_info("socket"), server.requests[0].transport
+    servers._ssl_protocol._transport.pause_reading()
+    request.cancel()
+    await asyncio.wait([request])
+    await client.close()
+    servers.abort()
+    assert own.fileno() == -1
+
+
 async def test_a_bounded_number_of_requests_is_sent_and_an_urgent_one_passes_them(server, connect):
     go_on = asyncio.Event()
 
