@@ -32,7 +32,6 @@ MOVED = _within(
         "cli.service.values": "formats.notation.service_values",
         **_into("framework", "", "component metrics process store"),
         "edges.plugins": "plugin.hosting.processes",
-        "edges.plugins.plugin_server": "plugin.hosting.processes.earlier_plugin_server",
         **_into("plugin.hosting.queues", "plugin.hosting", "availability_profile cluster_turn counting_turn"),
         **_into("plugin.hosting.queues", "plugin.hosting", "job_placer job_sizes node_profile pool pool_nodes"),
         **_into("plugin.hosting.queues", "plugin.hosting", "queue_nodes queue_runner queue_state tracked_job"),
@@ -134,5 +133,7 @@ class MovedModuleImporter:
 
     def get_code(self, fullname: str) -> CodeType | None:
         """Return the code for `python -m`: a running node of an earlier release starts its relay in this way."""
+        if fullname == "swarmlab.edges.plugins.plugin_server":  # That node speaks the earlier protocol.
+            fullname = "swarmlab.edges.plugins.earlier_plugin_server"
         spec = self.find_spec(fullname)
         return spec.loader_state.loader.get_code(spec.loader_state.name) if spec else None
