@@ -120,7 +120,10 @@ def a_new_leader_begins_each_update_again(stage: Stage) -> None:
     swarm.manager.stop_engine()
     swarm.manager.start_engine()
     until(lambda: old.isdisjoint(swarm.placement("slow")), what="Docker skips the delay")
-    until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker stops the old task, although the new one does not run")
+    try:
+        until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker stops the old task before the new one runs")
+    finally:
+        stage.docker("service", "ps", "--no-trunc", "web")
     until(lambda: swarm.nodes("ready") == swarm.nodes(), what="all nodes are ready")
     stage.docker("node", "update", "--availability=active", "worker1")
     swarm.docker("service", "rm", "web", "slow")

@@ -157,6 +157,8 @@ import ctypes, os, socket, threading
 from pathlib import Path
 from swarmlab.plugin.hosting.processes.confinement import confine
 folder = Path({str(tmp_path)!r})
+if os.fork():  # As in the laboratory: a fork has none of NumPy's threads.
+    os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
 confine([folder / "own"])
 def attempt(act):
     try:
