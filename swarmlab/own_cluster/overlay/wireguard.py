@@ -20,13 +20,13 @@ class WireGuard:
     def __init__(self, name: str, route: AsyncIPRoute) -> None:
         self._name = name
         self._route = route
-        #: The index of the device and its settings; None: they have to be written.
+        #: The index of the device and its settings; None: they have to be read.
         self._present: tuple[int, WireGuardDevice] | None = None
         #: Empty without a device.
         self.public_key = ""
 
     def forget(self) -> None:
-        """Write the settings again at the next change. Established sessions go on."""
+        """Read the settings again at the next change."""
         self._present = None
 
     async def apply(self, wanted: WireGuardDevice | None) -> None:
@@ -40,24 +40,31 @@ class WireGuard:
         if (index, wanted) == self._present:
             return
         index = index or await self._create()
-        key = (await run_program("wg", "show", self._name, "private-key")).strip()
-        if key == "(none)":
-            key = (await run_program("wg", "genkey")).strip()
-        lines = ["[Interface]", f"PrivateKey = {key}", f"ListenPort = {wanted.port}"]
-        for address, public in wanted.peers.items():
-            lines += [
-                "[Peer]",
-                f"PublicKey = {public}",
-                f"AllowedIPs = {address}",
-                f"Endpoint = {address}:{wanted.port}",
-            ]
-        await run_program("wg", "syncconf", self._name, "/dev/stdin", text="\n".join(lines) + "\n")
+        await self._configure(wanted)
         # The route to a peer leads through another device. A loose check accepts that, on a device with an address.
         Path(f"/proc/sys/net/ipv4/conf/{self._name}/rp_filter").write_text(_LOOSE)  # noqa: ASYNC240 - no disk
         await self._route.addr("replace", index=index, address=wanted.address, prefixlen=32)
         await self._route.link("set", index=index, mtu=wanted.mtu, state="up")
-        self.public_key = (await run_program("wg", "pubkey", text=key)).strip()
+        self.public_key = (await run_program("wg", "show", self._name, "public-key")).strip()
         self._present = index, wanted
+
+    async def _configure(self, wanted: WireGuardDevice) -> None:
+        """Write only what differs. Writing the port or a peer's address loses packets, even with the same value."""
+        own, *peers = map(str.split, (await run_program("wg", "show", self._name, "dump")).splitlines())
+        endpoints, allowed = ({row[0]: row[column] for row in peers} for column in (2, 3))
+        key = await run_program("wg", "genkey") if own[0] == "(none)" else ""
+        words = ["private-key", "/dev/stdin"] if key else []
+        if int(own[2]) != wanted.port:
+            words += ["listen-port", str(wanted.port)]
+        for public in sorted(allowed.keys() - wanted.peers.values()):
+            words += ["peer", public, "remove"]
+        for address, public in wanted.peers.items():
+            if endpoints.get(public) != f"{address}:{wanted.port}":
+                words += ["peer", public, "endpoint", f"{address}:{wanted.port}"]
+            if allowed.get(public) != f"{address}/32":
+                words += ["peer", public, "allowed-ips", address]
+        if words:
+            await run_program("wg", "set", self._name, *words, text=key)
 
     async def _create(self) -> int:
         try:
