@@ -68,6 +68,12 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
     if group.count == 1 and not preferences:
         return place_on_first_node(group, capacity, keys)
     tiers, heights, ties = keys[0], cast("Ints", keys[1]), keys[2:]
+    own = view.nodes.tasks_of(group.service)
+    if heights is not own and len(wrong := heights[(heights != own) & ((heights < 0) | (heights > view.nodes.tasks))]):
+        raise ValueError(
+            f"level_nodes got {wrong[0]} in its second key, wanted a count of the node's tasks; "
+            "to choose by anything else that a task changes, write the method `score` instead of `place`"
+        )
     has_tiers = np.count_nonzero(tiers)
     if not (has_tiers or preferences):
         return Placement.of(group.id, level(heights, capacity, group.count, ties))
@@ -79,7 +85,6 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
             counts += level(heights[inside], room, count - int(counts.sum()), within)
         return counts
 
-    own = view.nodes.tasks_of(group.service)
     return Placement.of(group.id, spread_over(preferences, view.nodes, own, capacity, group.count, level_branch))
 
 

@@ -27,3 +27,10 @@ def test_keys_that_cannot_be_levelled_are_refused(types):
     view = SchedulerHarness([a_node("n0")], a_service("web")).seen()
     with pytest.raises(ValueError, match="wanted three or more, the second one a count"):
         level_nodes(view.group_of("web"), view, tuple(np.zeros(1, each) for each in types))
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_an_amount_is_not_levelled_as_a_count(sign):
+    view = SchedulerHarness([a_node("n0")], a_service("web")).seen()
+    with pytest.raises(ValueError, match="in its second key, wanted a count of the node's tasks"):
+        level_nodes(view.group_of("web", 2), view, (view.nodes.tasks, np.array([sign * 10**9]), view.nodes.tasks))
