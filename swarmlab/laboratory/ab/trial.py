@@ -114,7 +114,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     failures: tuple[FailedSeed, ...] = ()
     #: The successful runs, by arm and seed.
     runs: tuple[SeedMetrics, ...] = ()
-    #: Number of seeds that were run.
+    #: Number of seeds that were run; after an interruption, those that all arms have finished.
     seeds: int
     #: Whether the user stopped it.
     interrupted: bool = False
@@ -278,6 +278,9 @@ class Trial:
         baseline, *candidates = plan.arms
         replay = measure_gap([waits for _, waits in sorted(self._waits[baseline.name].items())])
         comparisons = tuple(self._compare(baseline, arm, len(candidates), replay) for arm in candidates)
+        seeds = {seed for results in self.results.values() for seed in results}
+        if self._interrupted:
+            seeds.intersection_update(*(self.results[arm] for arm in self._arms if arm not in self._runs.ended))
         return TrialReport(
             plan=plan,
             verdict=worst_verdict(comparison.verdict for comparison in comparisons),
@@ -299,7 +302,7 @@ class Trial:
                 for arm in plan.arms
                 for seed, run in self.outcomes(arm.name).items()
             ),
-            seeds=len({seed for results in self.results.values() for seed in results}),
+            seeds=len(seeds),
             interrupted=self._interrupted,
             notes=self._notes(),
         )

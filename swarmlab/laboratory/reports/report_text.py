@@ -156,7 +156,7 @@ def describe_conditions(report: TrialReport) -> str:
 
 def _why_stopped(report: TrialReport) -> str:
     if not all(comparison.seeds for comparison in report.comparisons):
-        return "an arm failed at each"
+        return "an arm failed at each seed"
     if report.failures and any(comparison.verdict == INCONCLUSIVE for comparison in report.comparisons):
         return "an arm failed"
     is_clear = not report.plan.same_tasks or (report.plan.has_intervals and report.verdict != INCONCLUSIVE)
@@ -218,7 +218,8 @@ def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
             yield f"No judged metric differed at these {word}. A rare difference needs more of them to show."
     elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
         yield (
-            f"With {plan.seeds} {word}, the intervals assume normally distributed differences, and are too narrow for "
+            f"With {report.seeds if report.interrupted else plan.seeds} {word}, "
+            "the intervals assume normally distributed differences, and are too narrow for "
             f"others. More {word} need no such assumption."
         )
     else:

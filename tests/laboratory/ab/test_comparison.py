@@ -203,7 +203,7 @@ def test_error_at_every_seed_ends_the_trial() -> None:
     # If each run of a strategy fails, the trial stops at the first interim analysis.
     report = Trial(a_plan()).run(SyntheticBackend(lambda _seed, _metrics: FailedRun(error="it raises")))
     assert (report.seeds, report.verdict, len(report.failures)) == (10, "inconclusive", 10)
-    assert describe_conditions(report) == "made up; 10 seeds of 30, stopped because an arm failed at each"
+    assert describe_conditions(report) == "made up; 10 seeds of 30, stopped because an arm failed at each seed"
 
 
 def test_failing_candidate_does_not_stop_the_others() -> None:
@@ -225,6 +225,15 @@ def test_interruption_gives_a_partial_report() -> None:
     assert report.interrupted
     assert report.comparisons[0].seeds == 17  # the backend runs the seeds 30 to 14
     assert report.verdict == "worse"
+
+
+def test_an_interrupted_report_counts_only_whole_seeds() -> None:
+    def interrupt(share: float) -> None:
+        if share >= 9 / 60:
+            raise KeyboardInterrupt
+
+    report = Trial(a_plan(early=False)).run(SyntheticBackend(lambda _, metrics: metrics), interrupt)
+    assert describe_conditions(report) == "made up; 4 seeds of 30, interrupted"
 
 
 def test_a_gate_shows_the_interval_that_decides_it() -> None:
