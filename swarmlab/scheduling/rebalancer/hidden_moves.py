@@ -55,5 +55,8 @@ def explain_hidden_moves(
         )
         if why or not (proposer.every or has_refusals):
             task, target = view.services[move.service].name, view.nodes.hostnames[view.nodes.index(move.to) or 0]
-            text = why or "it is only called after changes; rebalance_every = MINUTE adds regular calls"
+            text = why or (
+                "it is called when a node changes, and for other changes only at the interval rebalancer.drift; "
+                "rebalance_every = MINUTE adds regular calls"
+            )
             yield f"{proposer.name} would move {task}.{move.slot} to {target}, but {text}"

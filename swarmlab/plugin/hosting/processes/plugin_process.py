@@ -492,7 +492,8 @@ class _ProcessConnection(PluginConnection):
 def _describe_end(code: int | None) -> str:
     if code is None or code >= 0:
         return f"ended its process with exit code {code}"
-    return f"its process was killed by signal {-code} ({signal.strsignal(-code)}), perhaps because of its memory"
+    cause = ", perhaps because of its memory" if -code == signal.SIGKILL else ""
+    return f"its process was killed by signal {-code} ({signal.strsignal(-code)}){cause}"
 
 
 # What stands for strategies and plugins in the manager
