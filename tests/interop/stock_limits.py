@@ -1,6 +1,8 @@
 """What Docker does by itself, without swarmlab: the facts behind the limits in the manual, and behind the model."""
 
 import contextlib
+import os
+import signal
 from collections.abc import Callable
 
 from interop.hosts import until
@@ -117,13 +119,16 @@ def a_new_leader_begins_each_update_again(stage: Stage) -> None:
     until(lambda: len(swarm.placement("slow").keys() - old) == 1, what="one task of slow is replaced")
     stage.docker("node", "update", "--availability=pause", "worker1")
     _begin_replacement(stage)
-    swarm.manager.stop_engine()
-    swarm.manager.start_engine()
-    until(lambda: old.isdisjoint(swarm.placement("slow")), what="Docker skips the delay")
+    # In its next session, the third worker reports its task as running, although that has never been healthy.
+    target = int((swarm.hosts["worker3"].home / "dockerd.pid").read_text())
+    os.kill(target, signal.SIGSTOP)
     try:
+        swarm.manager.stop_engine()
+        swarm.manager.start_engine()
+        until(lambda: old.isdisjoint(swarm.placement("slow")), what="Docker skips the delay")
         until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker stops the old task before the new one runs")
     finally:
-        stage.docker("service", "ps", "--no-trunc", "web")
+        os.kill(target, signal.SIGCONT)
     until(lambda: swarm.nodes("ready") == swarm.nodes(), what="all nodes are ready")
     stage.docker("node", "update", "--availability=active", "worker1")
     swarm.docker("service", "rm", "web", "slow")
