@@ -140,7 +140,7 @@ def a_reader_learns_what_binpack_would_have_done(plane: KubernetesPlane) -> None
             assert len(rows) == nodes, rows
             assert not [row for row in rows if row["node"] in ("gpu", "(pending)")], rows
         verdict = run_command(f"ab --workload {file} --baseline kube --candidate binpack --seeds 3".split())
-        assert verdict.out.startswith("binpack is "), verdict
+        assert verdict.out.startswith("binpack is as good as kube"), verdict
         assert verdict.lines[-1].startswith("verdict: "), verdict
         print(verdict.lines[0])
 
