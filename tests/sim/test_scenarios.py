@@ -4,9 +4,11 @@ import json
 import os
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
+import yaml
 from metrics_checker import wrong_gauges
 
 from swarmlab.sim import SimCluster, load_scenario, run_scenario
@@ -20,7 +22,7 @@ SEEDS = (1, 8123)
 #: The first strategy of a short scenario runs with both seeds. The two longest ones are left to `make long`, and are
 #: not repeated with another hash seed.
 LONG = ("leader-killed-50-times", "leader-forgets-nothing")
-ONCE = (*LONG, "managers-restart", "managers-come-and-go", "leader-cut-off", "many-small-services")
+ONCE = (*LONG, "managers-restart", "managers-come-and-go", "leader-cut-off")
 SHORT = [path for path in FILES if path.stem not in LONG]
 RUNS = [(path, strategy, SEEDS[0]) for path, strategy in CASES]
 RUNS += [(path, STRATEGIES[path][0], SEEDS[1]) for path in FILES if path.stem not in ONCE]
@@ -66,6 +68,20 @@ def test_expectations_of_a_scenario_hold(path: Path, strategy: str, seed: int, l
     result = run_scenario(path, strategy, seed, _log(logs, path, strategy, seed), follow=clusters.append)
     assert not result.failures, f"{_recipe(path, strategy, seed)}\n" + "\n".join(result.failures)
     assert not wrong_gauges(clusters[0]), _recipe(path, strategy, seed)
+
+
+def test_five_hundred_small_services_run_evenly(tmp_path: Path) -> None:
+    """The example is a small copy of its source, which has this many services."""
+    scenario = yaml.safe_load((FOLDER / "many-small-services.yml").read_text())
+    scenario["services"] = {f"s{number:02}": scenario["services"]["s01"] for number in range(1, 501)}
+    path = tmp_path / "five-hundred.yml"
+    path.write_text(yaml.safe_dump(scenario))
+    clusters: list[SimCluster] = []
+    result = run_scenario(path, seed=SEEDS[0], follow=clusters.append)
+    assert not result.failures
+    assert not wrong_gauges(clusters[0])
+    assert [sum(nodes.values()) for nodes in result.tasks.values()] == [1] * 500
+    assert list(Counter(node for nodes in result.tasks.values() for node in nodes).values()) == [25] * 20
 
 
 @pytest.fixture(scope="module")
