@@ -7,11 +7,19 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from compat.releases import ROOT, find_releases, for_each_release
 
 from swarmlab.cli.run.process_options import levels
 from swarmlab.moved_modules import MOVED, to_present_path
+from swarmlab.plugin import Host
 
-ROOT = Path(__file__).parents[2]
+#: The modules of `swarmlab_strategies` in 9a52a936. Strategies of users extend their classes.
+EARLIER_STRATEGY_MODULES = """
+affinity_model balanced batch_problem best_fit binpack cpsat dotproduct fgd fgd_evolved first_fit gpu_clustering
+gpu_packing kube kube_pods kube_scores lasting least_allocated leveling lifetimes make_room misplaced_tasks move_problem
+nilas node_load offers optimal optimal_moves random_ rebalance room_problem room_search score_columns share_prices
+solver_process solver_query spread typical_tasks usage_aware
+"""
 #: Imports each path that it reads. No import may replace a member of a package, or load a module twice.
 IMPORT_ALL = """
 import sys
@@ -33,12 +41,15 @@ def run_python(*words, text=""):
 
 @pytest.fixture(scope="module")
 def released():
-    """The Python files of release 0.5.0, as dotted names."""
-    words = ["git", "ls-tree", "-r", "--name-only", "93b44606", "swarmlab", "strategies", "plugins"]
-    listed = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
-    if listed.returncode:
-        pytest.skip("no history with 93b44606 here: the paths of this release were not tried")
-    names = (file.removesuffix(".py").replace("/", ".") for file in listed.stdout.split() if file.endswith(".py"))
+    """The Python files of the releases that promise their paths, as dotted names."""
+    files = set()
+    for release in find_releases("packages.txt"):
+        words = ["git", "ls-tree", "-r", "--name-only", release.commit, "swarmlab", "strategies", "plugins"]
+        listed = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
+        if listed.returncode:
+            pytest.skip(f"no history with {release.commit} here: the paths of this release were not tried")
+        files.update(listed.stdout.split())
+    names = (file.removesuffix(".py").replace("/", ".") for file in sorted(files) if file.endswith(".py"))
     return [name if name.startswith("swarmlab.") else f"swarmlab_{name}" for name in names]
 
 
@@ -51,8 +62,28 @@ def test_each_released_path_gives_the_present_module(released):
 @pytest.mark.live
 def test_the_log_level_takes_each_released_package(released):
     packages = [name.split(".")[1:-1] for name in released if name.startswith("swarmlab.") and "__init__" in name]
-    wanted = {".".join(parts): "debug" for parts in packages if parts != ["docker_api"]}
+    wanted = {".".join(parts): "debug" for parts in packages if parts[-1:] != ["docker_api"]}
     assert levels([f"{part}=debug" for part in wanted]) == wanted
+
+
+@for_each_release("packages.txt")
+def test_each_released_package_is_imported(release):
+    for name in release.read_text("packages.txt").split():
+        assert import_module(name) is import_module(to_present_path(name))
+
+
+@pytest.mark.parametrize("old", EARLIER_STRATEGY_MODULES.split())
+def test_a_module_of_the_strategies_keeps_its_old_name(old):
+    module = import_module(f"swarmlab_strategies.{old}")
+    assert module is import_module(module.__name__)
+    assert Path(module.__file__).is_file()
+
+
+def test_a_strategy_is_one_class_under_both_names():
+    sys.modules.pop("swarmlab_strategies.offers", None)
+    from swarmlab_strategies.offers import OffersStrategy
+
+    assert type(Host.load("offers").strategy) is OffersStrategy
 
 
 def test_no_earlier_path_hides_a_present_module():

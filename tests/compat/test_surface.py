@@ -1,98 +1,208 @@
-"""Programs and scripts for earlier versions keep working: commands, flags, exported names and hooks are still there.
-
-`surface.json.gz` of each version describes what it had. Additions are no break.
-"""
+"""Programs and scripts for earlier releases keep working: what they had is still there. Additions are no break."""
 
 import gzip
 import inspect
 import json
-import sys
+import re
+import tomllib
+from argparse import Action
 from collections.abc import Iterator
+from functools import cache
 from importlib import import_module
-from pathlib import Path
 from typing import Any
 
 import pytest
+from compat.releases import RELEASES, ROOT, for_each_release
 
-from swarmlab.cli.commands import COMMANDS
+from swarmlab.api.renamed import RENAMED
+from swarmlab.cli.commands import BY_WORDS
 from swarmlab.cli.parser import Parser
-from swarmlab.plugin import Host, hookspecs
+from swarmlab.plugin import hookspecs
 
-#: The modules of `swarmlab_strategies` in 9a52a936. Strategies of users extend their classes.
-EARLIER_STRATEGY_MODULES = """
-affinity_model balanced batch_problem best_fit binpack cpsat dotproduct fgd fgd_evolved first_fit gpu_clustering
-gpu_packing kube kube_pods kube_scores lasting least_allocated leveling lifetimes make_room misplaced_tasks move_problem
-nilas node_load offers optimal optimal_moves random_ rebalance room_problem room_search score_columns share_prices
-solver_process solver_query spread typical_tasks usage_aware
-"""
+pytestmark = [pytest.mark.quick, pytest.mark.filterwarnings("ignore:swarmlab.* is deprecated:DeprecationWarning")]
 
-
-@pytest.fixture(params=["v1", "v2", "v3", "v4"])
-def surface(request: pytest.FixtureRequest) -> dict[str, Any]:
-    return json.loads(gzip.decompress((Path(__file__).parent / request.param / "surface.json.gz").read_bytes()))
+#: {nargs of an argument: (fewest words, most words)}. Two stands for any number.
+WORD_COUNTS = {"None": (1, 1), "?": (0, 1), "+": (1, 2), "*": (0, 2), "...": (0, 2)}
+#: A default that is a number, a text or a constant. The text of other objects changes with their fields.
+PLAIN_DEFAULT = re.compile(r"None|True|False|\(\)|-?[\d.]+|'.*'")
 
 
-def command_breaks(words: str, old: dict[str, Any]) -> Iterator[str]:
+@cache
+def read_surface(name: str) -> dict[str, Any]:
+    return json.loads(gzip.decompress((ROOT / "tests/compat" / name / "surface.json.gz").read_bytes()))
+
+
+@cache
+def list_actions(words: str) -> list[Action]:
     parser = Parser(f"swarmlab {words}", "")
-    next(command for command in COMMANDS if command.words == words).declare(parser)
-    flags = {name: action for action in parser._actions for name in action.option_strings}
-    for name, flag in old["flags"].items():
+    BY_WORDS[words].declare(parser)
+    return parser._actions
+
+
+@cache
+def read_project() -> dict[str, Any]:
+    return tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+
+read_signature = cache(inspect.signature)
+
+
+def find_command_breaks(commands: dict[str, Any]) -> Iterator[str]:
+    for words, old in commands.items():
+        if words not in BY_WORDS:
+            yield f"{words} is gone"
+            continue
+        yield from find_flag_breaks(words, old["flags"])
+        yield from find_argument_breaks(words, old["arguments"])
+
+
+def find_flag_breaks(words: str, earlier: dict[str, Any]) -> Iterator[str]:
+    flags = {name: action for action in list_actions(words) for name in action.option_strings}
+    for name, old in earlier.items():
         if name not in flags:
             yield f"{words} {name} is gone"
-        elif repr(flags[name].default) != flag["default"]:
-            yield f"{words} {name} has the default {flags[name].default!r}, wanted: {flag['default']}"
-        elif flags[name].choices and (lost := set(flag["choices"] or ()) - set(map(str, flags[name].choices))):
+        elif repr(flags[name].default) != old["default"]:
+            yield f"{words} {name} has the default {flags[name].default!r}, wanted: {old['default']}"
+        elif flags[name].choices and (lost := set(old["choices"] or ()) - set(map(str, flags[name].choices))):
             yield f"{words} {name} has lost the choices {sorted(lost)}"
-    if sum(not action.option_strings for action in parser._actions) < len(old["arguments"]):
+
+
+def find_argument_breaks(words: str, earlier: list[dict[str, str]]) -> Iterator[str]:
+    present = [WORD_COUNTS[str(action.nargs)] for action in list_actions(words) if not action.option_strings]
+    if len(present) < len(earlier):
         yield f"{words} has lost an argument"
+    for place, (fewest, most) in enumerate(present):
+        old_fewest, old_most = WORD_COUNTS[earlier[place]["nargs"]] if place < len(earlier) else (0, 0)
+        if fewest > old_fewest:
+            yield f"{words} now needs argument {place + 1}"
+        if most < old_most:
+            yield f"{words} takes argument {place + 1} only once"
 
 
-def export_breaks(name: str, export: Any, old: dict[str, Any]) -> Iterator[str]:
-    members = {*dir(export), *getattr(export, "__renamed__", ())}
-    yield from (
-        f"{name}.{one} is gone" for one in (*old.get("members", ()), *old.get("fields", ())) if one not in members
-    )
-    if "parameters" not in old:
-        return
-    earlier, present = {one["name"] for one in old["parameters"]}, inspect.signature(export).parameters
+def find_export_breaks(modules: dict[str, Any]) -> Iterator[str]:
+    for path, exports in modules.items():
+        module = import_module(path)
+        listed = {*getattr(module, "__all__", dir(module)), *RENAMED.get(path, ())}
+        for name, old in exports.items():
+            if name not in listed or not hasattr(module, name):
+                yield f"{path}.{name} is gone"
+                continue
+            export = getattr(module, name)
+            yield from find_member_breaks(name, export, [*old.get("members", ()), *old.get("fields", ())])
+            if "parameters" in old:
+                yield from find_parameter_breaks(name, export, old["parameters"])
+
+
+def find_member_breaks(name: str, export: Any, earlier: list[str]) -> Iterator[str]:
+    members, renamed = set(dir(export)), getattr(export, "__renamed__", {})
+    for member in earlier:
+        if renamed.get(member, member) not in members:
+            yield f"{name}.{member} is gone"
+
+
+def find_parameter_breaks(name: str, export: Any, parameters: list[dict[str, Any]]) -> Iterator[str]:
+    earlier, present = {old["name"]: old for old in parameters}, read_signature(export).parameters
     named = [one for one in present.values() if one.kind not in (one.VAR_KEYWORD, one.VAR_POSITIONAL)]
-    if len(named) == len(present):
-        yield from (f"{name}({one}) is gone" for one in sorted(earlier - present.keys()))
-    yield from (
-        f"{name}({one}) has no default" for one in named if one.name not in earlier and one.default is one.empty
-    )
+    positional = [one.name for one in named if one.kind != one.KEYWORD_ONLY]
+    for place, old in enumerate(parameters):
+        if old["name"] not in present:
+            if len(named) == len(present):
+                yield f"{name}({old['name']}) is gone"
+        elif old["kind"].startswith("POSITIONAL") and positional[place : place + 1] != [old["name"]]:
+            yield f"{name}({old['name']}) is no longer argument {place + 1}"
+    for one in named:
+        default = earlier.get(one.name, {}).get("default")
+        was_required = one.name in earlier and default is None
+        if one.default is one.empty and not was_required:
+            yield f"{name}({one.name}) has no default"
+        elif default and PLAIN_DEFAULT.fullmatch(default) and repr(one.default) != default:
+            yield f"{name}({one.name}) has the default {one.default!r}, wanted: {default}"
 
 
-def test_commands_and_flags(surface: dict[str, Any]) -> None:
-    assert surface["commands"].keys() <= {command.words for command in COMMANDS}
-    assert [text for words, old in surface["commands"].items() for text in command_breaks(words, old)] == []
+def find_hook_breaks(hooks: dict[str, list[str]]) -> Iterator[str]:
+    for name, parameters in hooks.items():
+        if not hasattr(hookspecs, name):
+            yield f"{name} is gone"
+        elif lost := set(parameters) - read_signature(getattr(hookspecs, name)).parameters.keys():
+            yield f"{name} has lost {sorted(lost)}"
 
 
-@pytest.mark.filterwarnings("ignore:swarmlab.* is deprecated:DeprecationWarning")
-def test_exported_names(surface: dict[str, Any]) -> None:
-    found = [
-        text
-        for module, exports in surface["modules"].items()
-        for name, old in exports.items()
-        for text in export_breaks(f"{module}.{name}", getattr(import_module(module), name), old)
-    ]
-    assert found == []
+def find_entry_point_breaks(entry_points: list[str]) -> Iterator[str]:
+    present = {f"{name}={value}" for name, value in read_project()["entry-points"]["swarmlab"].items()}
+    return (f"{old} is gone" for old in entry_points if old not in present)
 
 
-@pytest.mark.parametrize("old", EARLIER_STRATEGY_MODULES.split())
-def test_a_module_of_the_strategies_keeps_its_old_name(old: str) -> None:
-    module = import_module(f"swarmlab_strategies.{old}")
-    assert module is import_module(module.__name__)
-    assert Path(module.__file__).is_file()
+#: {part of a surface: its check}
+CHECKS = {
+    "commands": find_command_breaks,
+    "modules": find_export_breaks,
+    "hooks": find_hook_breaks,
+    "entry_points": find_entry_point_breaks,
+}
 
 
-def test_a_strategy_is_one_class_under_both_names() -> None:
-    sys.modules.pop("swarmlab_strategies.offers", None)
-    from swarmlab_strategies.offers import OffersStrategy
+@for_each_release()
+@pytest.mark.parametrize("part", CHECKS)
+def test_nothing_is_broken(release, part):
+    assert list(CHECKS[part](read_surface(release.name)[part])) == []
 
-    assert type(Host.load("offers").strategy) is OffersStrategy
+
+def test_each_release_of_the_changelog_is_checked():
+    released = re.findall(r"^## ([\d.]+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert "0.1.0" in released
+    assert set(released) <= {release.version for release in RELEASES}
 
 
-def test_hooks(surface: dict[str, Any]) -> None:
-    for name, parameters in surface["hooks"].items():
-        assert set(parameters) <= inspect.signature(getattr(hookspecs, name)).parameters.keys(), name
+def a_command(words, *nargs, flags=None):
+    return "commands", {words: {"flags": flags or {}, "arguments": [{"nargs": each} for each in nargs]}}
+
+
+def a_flag(name, default, choices=None):
+    return a_command("sim show", "+", flags={name: {"default": default, "choices": choices}})
+
+
+def an_export(name, **description):
+    return "modules", {"swarmlab.laboratory": {name: description}}
+
+
+def a_function(name, **defaults):
+    kind = "POSITIONAL_OR_KEYWORD"
+    return an_export(name, parameters=[{"name": key, "kind": kind, "default": text} for key, text in defaults.items()])
+
+
+#: {break: an invented earlier surface that has it}
+BREAKS = {
+    "sim fly is gone": a_command("sim fly"),
+    "sim show --fly is gone": a_flag("--fly", "None"),
+    "sim show --into has the default None, wanted: 'x'": a_flag("--into", "'x'"),
+    "sim show --picture has lost the choices ['gif']": a_flag("--picture", "None", ["gif", "png"]),
+    "sim show has lost an argument": a_command("sim show", "+", "?"),
+    "sim show now needs argument 1": a_command("sim show", "*"),
+    "replay takes argument 1 only once": a_command("replay", "+"),
+    "swarmlab.laboratory.fly is gone": an_export("fly"),
+    "swarmlab.laboratory.import_module is gone": an_export("import_module"),
+    "RunResult.fly is gone": an_export("RunResult", members=["metrics", "fly"]),
+    "RunResult.wing is gone": an_export("RunResult", fields=["metrics", "wing"]),
+    "load_runs(fly) is gone": a_function("load_runs", directory=None, fly=None),
+    "load_runs(directory) has no default": a_function("load_runs"),
+    "load_result(directory) has no default": a_function("load_result", directory="'.'"),
+    "run_scenario(strategy) has the default None, wanted: 'x'": a_function("run_scenario", path=None, strategy="'x'"),
+    "run_scenario(seed) is no longer argument 2": a_function("run_scenario", path=None, seed="0"),
+    "swarmlab_fly is gone": ("hooks", {"swarmlab_fly": []}),
+    "swarmlab_filter has lost ['fly']": ("hooks", {"swarmlab_filter": ["nodes", "fly"]}),
+    "fly=swarmlab_fly is gone": ("entry_points", ["fly=swarmlab_fly"]),
+}
+
+
+@pytest.mark.parametrize("text", BREAKS)
+def test_each_kind_of_break_is_found(text):
+    part, earlier = BREAKS[text]
+    assert list(CHECKS[part](earlier)) == [text]
+
+
+def test_a_renamed_member_is_gone_without_its_new_name():
+    class Renamed:
+        __renamed__ = {"first": "present", "second": "absent"}  # noqa: RUF012
+        present = second = None
+
+    assert list(find_member_breaks("Renamed", Renamed, ["first", "second"])) == ["Renamed.second is gone"]

@@ -1,0 +1,122 @@
+"""The releases, and what each one has left with its users.
+
+The folder of a release has files that this release wrote. They are never written again.
+
+    surface.json.gz  its commands, flags, exported names, hooks and entry points
+    alone.tar.gz     a cluster of one process with three workers; `web` has six tasks
+    swarm.tar.gz     three locked managers and a worker
+    policy.tar.gz    three managers with a stored policy, local data and two pauses
+    recording        the first cluster, while `web` is scaled and a node is lost and returns
+    files.tar.gz     results, traces, plugins, programs and JSON outputs; `expect/` has what the release printed
+
+A new release needs such a folder and a row in `RELEASES`. The tests find its files by their names.
+"""
+
+import json
+import tarfile
+from collections.abc import Mapping
+from fnmatch import fnmatch
+from functools import cache
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[1]
+
+
+class Release(NamedTuple):
+    name: str
+    version: str
+    commit: str
+    #: Placements and planned moves in its recording.
+    recorded: tuple[int, int]
+    #: Folders of results whose run is repeated. The folders `results` of v2 to v7 have the same run.
+    repeated: tuple[str, ...] = ()
+    #: {service: running tasks} of its clusters.
+    alone: Mapping[str, int] = {"agent": 3, "once": 0, "web": 6}
+    swarm: Mapping[str, int] = {"agent": 4, "web": 4}
+    #: Whether the rebalancer of the cluster `alone` is paused.
+    is_paused: bool = True
+
+    @property
+    def folder(self) -> Path:
+        return HERE / self.name
+
+    @property
+    def files(self) -> dict[str, bytes]:
+        """{name: content} of `files.tar.gz`."""
+        return _read_archive(self.folder / "files.tar.gz")
+
+    def read_text(self, name: str) -> str:
+        return self.files[name].decode()
+
+    def read_json(self, name: str) -> Any:
+        return json.loads(self.files[name])
+
+    def unpack(self, folder: Path, archive: str = "files") -> None:
+        with tarfile.open(self.folder / f"{archive}.tar.gz") as files:
+            files.extraction_filter = getattr(tarfile, "data_filter", None)  # Filters came with Python 3.11.4.
+            for member in files:
+                member.mode |= 0o200  # Some files were read-only when they were packed.
+            files.extractall(folder)
+
+
+RELEASES = (
+    Release(
+        "v1", "0.1.0", "c88a149", (7, 0), alone={"agent": 2, "once": 0, "web": 6}, swarm={"web": 4}, is_paused=False
+    ),
+    Release("v2", "0.2.0", "c5ae0875", (5, 2)),
+    Release("v3", "0.3.0", "9a52a936", (7, 2)),
+    Release("v4", "0.3.0", "e66017d7", (6, 2), repeated=("job-results",)),
+    Release("v5", "0.4.0", "65868993", (4, 2), repeated=("job-results",)),
+    Release("v6", "0.5.0", "93b44606", (4, 2), repeated=("usage-results",)),
+    Release("v7", "0.6.0", "6ce3937f", (4, 2), repeated=("results",)),
+)
+
+
+@cache
+def _read_archive(path: Path) -> dict[str, bytes]:
+    with tarfile.open(path) as files:
+        return {member.name: files.extractfile(member).read() for member in files}
+
+
+def find_releases(pattern: str = "*") -> list[Release]:
+    """Return the releases that have a file with such a name."""
+    found = [release for release in RELEASES if any(fnmatch(name, pattern) for name in release.files)]
+    assert found, f"no release has {pattern}"
+    return found
+
+
+def for_each_release(pattern: str = "*") -> pytest.MarkDecorator:
+    """Give a test the argument `release`: each one that has a file with such a name."""
+    return pytest.mark.parametrize("release", find_releases(pattern), ids=lambda release: release.name)
+
+
+def for_each_file(*patterns: str) -> pytest.MarkDecorator:
+    """Give a test the arguments `release` and `name` of each such file. Of equal files, it gets the first."""
+    cases = {}
+    for pattern in patterns:
+        for release in find_releases(pattern):
+            for name, content in release.files.items():
+                if fnmatch(name, pattern):
+                    cases.setdefault(content, pytest.param(release, name, id=f"{release.name}/{name}"))
+    return pytest.mark.parametrize(("release", "name"), list(cases.values()))
+
+
+def list_fields(value: Any, prefix: str = "") -> set[str]:
+    """Return the names of all fields in a JSON value, such as `plan.seeds`."""
+    found = set()
+    if isinstance(value, dict):
+        for key, item in value.items():
+            found |= {prefix + key} | list_fields(item, f"{prefix}{key}.")
+    elif isinstance(value, list):
+        for item in value:
+            found |= list_fields(item, prefix)
+    return found
+
+
+def find_lost_fields(name: str, output: Any) -> set[str]:
+    """Return the fields that the stored output `name` has in any release, and the present one lacks."""
+    return list_fields([release.read_json(name) for release in find_releases(name)]) - list_fields(output)

@@ -1,0 +1,165 @@
+"""The files of earlier releases open, and give the same figures. No test here starts a process."""
+
+import csv
+import json
+import runpy
+from ast import literal_eval
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from compat.releases import RELEASES, ROOT, find_lost_fields, find_releases, for_each_file, for_each_release
+
+from swarmlab.laboratory import load_result, load_runs
+
+#: Metrics that measure the machine.
+REAL_TIMES = {"decision_ms_p50", "decision_ms_p99", "run_seconds"}
+
+
+@pytest.fixture
+def unpacked(release, tmp_path, monkeypatch):
+    """Run the test among the files of the release."""
+    release.unpack(tmp_path)
+    monkeypatch.chdir(tmp_path)
+
+
+def read_output(*words):
+    found = run_command([*words, "-o", "json"])
+    assert found.code == 0, found
+    return json.loads(found.out)
+
+
+def read_table(path):
+    return list(csv.DictReader(path.read_text().splitlines()))
+
+
+def read_metrics(folder):
+    return {row["metric"]: float(row["value"]) for row in read_table(folder / "metrics.csv")}
+
+
+def find_lost_columns(earlier, present):
+    """Return (table, column) of each column in the first folder that the second one lacks."""
+    return [
+        (table.name, column)
+        for table in sorted(earlier.glob("*.csv"))
+        if table.name != "heat.csv"  # Its columns are nodes.
+        for column in sorted(read_table(table)[0].keys() - read_table(present / table.name)[0].keys())
+    ]
+
+
+def for_each_line(name):
+    """Give a test the arguments `release`, `case` and `wanted` of each line `CASE: WANTED` of a stored file."""
+    cases = []
+    for release in find_releases(name):
+        for line in release.read_text(name).splitlines():
+            case, _, wanted = line.partition(": ")
+            cases.append(pytest.param(release, case, wanted, id=f"{release.name}/{case.replace(' ', '_')}"))
+    return pytest.mark.parametrize(("release", "case", "wanted"), cases)
+
+
+@for_each_release()
+def test_a_recording_is_replayed_with_the_same_decisions(release):
+    found = run_command(["replay", str(release.folder / "recording")])
+    placements, moves = release.recorded
+    assert found.code == 0
+    assert f" {placements} of {placements} placements" in found.lines[-1]
+    assert (f" {moves} of {moves} planned moves" in found.lines[-1]) == (moves > 0)
+
+
+@for_each_file("*results/manifest.json")
+def test_results_are_read_whole(release, name, unpacked):
+    folder = Path(name).parent
+    assert read_output("sim", "show", str(folder), "--plots=false")["metrics"] == read_metrics(folder)
+    result, series = load_result(folder), read_table(folder / "series.csv")
+    assert ({"seconds", *result.series}, len(result.at)) == (series[0].keys(), len(series))
+    for table, rows in (("jobs.csv", result.jobs), ("periods.csv", result.periods)):
+        assert len(rows) == (len(read_table(folder / table)) if (folder / table).exists() else 0)
+
+
+@pytest.mark.parametrize(
+    ("release", "folder"), [(RELEASES[0], "results"), (RELEASES[3], "job-results")], ids=["v1", "v4"]
+)
+def test_the_first_results_of_each_kind_are_drawn(release, folder, unpacked):
+    read_output("sim", "show", folder, "--picture=svg")
+    assert {"nodes.svg", "over-time.svg"} <= {path.name for path in Path(folder).iterdir()}
+
+
+@pytest.mark.parametrize(
+    ("release", "folder"),
+    [pytest.param(each, Path(name), id=f"{each.name}/{name}") for each in RELEASES for name in each.repeated],
+)
+def test_a_repeated_run_writes_the_same_figures_and_columns(release, folder, unpacked):
+    run, again = release.read_json(f"{folder}/manifest.json")["run"], Path("again")
+    flags = [f"--{key}={run[key]}" for key in ("workload", "cluster", "strategy", "queue", "seed") if run[key] != ""]
+    read_output("sim", "run", "-q", *flags, f"--output={again}")
+    assert find_lost_columns(folder, again) == []
+    earlier, present = read_metrics(folder), read_metrics(again)
+    assert earlier.keys() <= present.keys()
+    for metric in sorted(earlier.keys() - REAL_TIMES):
+        assert present[metric] == pytest.approx(earlier[metric]), metric
+    assert load_result(again).periods == load_result(folder).periods
+
+
+@for_each_file("*trace.json", "jobs.json")
+def test_a_trace_has_all_its_tasks(release, name, unpacked):
+    assert read_output("trace", "info", name)["tasks"] == len(release.read_json(name)["tasks"]["at"])
+
+
+@for_each_release("ab-runs/runs.csv")
+def test_the_runs_of_a_comparison_are_read(release, unpacked):
+    found = [(run.arm, run.seed, run.result.metrics, len(run.result.jobs)) for run in load_runs("ab-runs")]
+    rows = read_table(Path("ab-runs/runs.csv"))
+    assert found == [(row["arm"], int(row["seed"]), read_metrics(Path("ab-runs", row["folder"])), 20) for row in rows]
+
+
+@for_each_release("ab-runs/runs.csv")
+def test_a_comparison_writes_the_same_tables(release, unpacked):
+    run = release.read_json("ab-runs/fcfs/seed-1/manifest.json")["run"]
+    setting = [f"--workload={run['workload']}", f"--cluster={run['cluster']}", "--seeds=2", "--jobs=1"]
+    run_command(["ab", "--baseline-queue=fcfs", "--candidate-queue=easy", *setting, "--output=again"])
+    assert find_lost_columns(Path("ab-runs"), Path("again")) == []
+    assert [run.result.jobs for run in load_runs("again")] == [run.result.jobs for run in load_runs("ab-runs")]
+
+
+def test_the_output_of_a_comparison_keeps_its_fields():
+    """All releases ran the same command."""
+    found = run_command(RELEASES[-1].read_json("ab.json")["command"].split()[1:])
+    assert find_lost_fields("ab.json", json.loads(found.out)) == set()
+
+
+@for_each_file("compare.py")
+def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, capsys):
+    """The program names its metric, so its verdict does not depend on a default."""
+    runpy.run_path(name, run_name="__main__")
+    assert capsys.readouterr().out == release.read_text("expect/compare.txt")
+
+
+@for_each_line("plugins/expected.txt")
+def test_a_plugin_of_the_manual_places_the_same(release, case, wanted, unpacked, monkeypatch):
+    monkeypatch.chdir("plugins")
+    flags = case.split() if case.startswith("--") else [f"--strategy={case}"]
+    assert read_output("sim", "run", "--debug", "--scenario=shop.yml", "--seed=1", *flags)["tasks"] == literal_eval(
+        wanted
+    )
+
+
+@for_each_line("stack/expected.txt")
+def test_a_stack_with_usage_gives_the_same_figures(release, case, wanted, unpacked, monkeypatch):
+    monkeypatch.chdir("stack")
+    workload, strategy = case.split(", ")
+    flags = [f"--workload={workload}", f"--strategy={strategy}", "--cluster=3x2cpu/4GiB", "--seed=1"]
+    metrics = read_output("sim", "run", "-q", *flags)["metrics"]
+    assert " ".join(f"{name}={metrics[name]:.3f}" for name in ("overloaded_time", "unserved_cpu")) == wanted
+
+
+def list_event_fields(log):
+    """Return (event, field) of each field in the lines of a decision log."""
+    return {(event["event"], field) for event in map(json.loads, log.splitlines()) for field in event}
+
+
+def test_the_decision_log_keeps_its_fields(tmp_path):
+    scenario, log = ROOT / "examples/scenarios/rejoin.yml", tmp_path / "log"
+    read_output("sim", "run", "-q", f"--scenario={scenario}", "--strategy=rebalance", "--seed=7", f"--log={log}")
+    present = list_event_fields(log.read_text())
+    for release in RELEASES:
+        assert list_event_fields(release.read_text("expect/rejoin-7.log")) - present == set(), release.name
