@@ -43,3 +43,21 @@ def test_data_has_one_writer(
     worker.replace([api.AssignmentChange(assignment=api.Assignment(task=task)) for task in tasks], NOW)
     assert starts_after(new, ControllerOperation.PREPARE) is not waits
     assert starts_after(old, ControllerOperation.SHUTDOWN) is waits
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("source", "desired", "waits"),
+    [("/srv/rows/", S.REMOVE, True), ("/srv/logs", S.REMOVE, False), ("/srv/rows", S.SHUTDOWN, False)],
+)
+def test_a_task_of_another_service_counts_only_if_it_is_removed_and_has_the_same_data(source, desired, waits):
+    def a_writer(name, source, desired):
+        spec = api.TaskSpec(container=api.ContainerSpec(image="db", mounts=(api.Mount(source=source),)))
+        return api.Task(id=name, service_id=name, slot=1, spec=spec, desired_state=desired)
+
+    old, new = a_writer("old", source, desired), a_writer("new", "/srv/rows", S.RUNNING)
+    worker = Worker(Reporter())
+    worker.restore([TaskRecord(old, api.TaskStatus(state=S.RUNNING))], NOW)
+    worker.replace([api.AssignmentChange(assignment=api.Assignment(task=task)) for task in (old, new)], NOW)
+    effects = worker.on_executed(Executed(new.id, ControllerOperation.PREPARE), NOW)
+    assert any(isinstance(one, Execute) and one.operation is ControllerOperation.START for one in effects) is not waits

@@ -1,16 +1,30 @@
 """The shortcuts of a run's metrics give the results of the long way."""
 
 import random
+from itertools import pairwise
 
 import numpy as np
 import pytest
 
+from swarmlab import api
 from swarmlab.laboratory.experiment import load_series, repacking
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Catalog, Group, Host, Reservation, Term, Terms, hookimpl
 from swarmlab.plugin.hosting.loading import load_installed, with_offers
-from swarmlab.testing import CPU, START, Case, Machine, ServiceCase, a_spec, random_case
+from swarmlab.testing import (
+    CPU,
+    START,
+    Case,
+    Machine,
+    SchedulerHarness,
+    ServiceCase,
+    a_node,
+    a_spec,
+    a_task,
+    random_case,
+)
+from tests.plugin.hook_builders import a_host
 
 
 class SmallInZone:
@@ -44,6 +58,55 @@ def test_a_plugin_is_called_once_for_each_typical_task():
     run = Run(workload=workload, cluster="4x8cpu/32GiB", strategy="spread", plugins=("own",))
     simulate(run, own=Catalog(plugins={"own": (plugin, "")}))
     assert sum(group.startswith("typical") for group in plugin.groups) == 2
+
+
+@pytest.mark.quick
+@pytest.mark.search(3)
+def test_each_sample_equals_that_of_a_new_series(seed):
+    """A filter changes the fits without a commit, a small task changes the store but no fit, and a node joins."""
+    rng, closed, specs = random.Random(seed), ["n0"], [a_spec(cpus=1), a_spec(cpus=2, memory=2**30)]
+    host = a_host(filter=lambda node: node.id != closed[-1])
+    harness = SchedulerHarness([a_node(f"n{at}", cpus=4 + at) for at in range(3)], host=host)
+
+    def create_series():
+        return load_series.LoadSeries(load_series.TypicalTasks(specs, np.array([2, 1]), host), all_series=True)
+
+    changes = [
+        lambda at: closed.append("n1" if closed[-1] == "n0" else "n0"),
+        lambda at: harness.create(a_task(f"t{at}", cpus=0.01)),
+        lambda at: harness.create(a_node(f"m{at}", cpus=1, generic="gpu=1")),
+    ]
+    series, reads, wanted = create_series(), [], []
+    for at, change in enumerate([lambda _: None, *rng.sample(changes * 2, 6)]):
+        change(at)
+        reads.append(series.sample(harness.seen()))
+        assert series.sample(harness.seen()) is reads[-1]
+        wanted.append(create_series().sample(harness.seen())())
+    assert [read() for read in reads] == [pytest.approx(each) for each in wanted]
+    assert all(one != other for one, other in pairwise(wanted))
+
+
+@pytest.mark.quick
+def test_typical_tasks_get_the_terms_of_reloaded_plugins():
+    host = a_host(affinity=lambda group: None)
+    harness = SchedulerHarness([a_node("n0", labels={"zone": "a"}), a_node("n1")], host=host)
+    typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64), host)
+    assert typical.find_fits(harness.seen()).tolist() == [[True, True]]
+    host.replace_plugins(a_host(affinity=lambda group: Term(node="zone==a", avoid=False)), ["mine"])
+    assert typical.find_fits(harness.seen()).tolist() == [[True, False]]
+
+
+@pytest.mark.quick
+def test_the_fullest_cluster_is_the_first_with_the_highest_allocation_of_any_resource():
+    harness = SchedulerHarness(a_node("n0"), a_node("down", state=api.NodeState.DOWN))
+    typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64), harness.host)
+    series, snapshots = load_series.LoadSeries(typical, all_series=False), []
+    for name, size in ("a", {"cpus": 2}), ("b", {"memory": 3 * 2**30}), ("c", {"cpus": 1}):
+        harness.create(a_task(name, **size))
+        snapshots.append(harness.view)
+        values = series.sample(harness.seen())()
+    assert series.fullest is snapshots[1]
+    assert [values[name] for name in ("tasks", "nodes_used", "allocation_cpu")] == [3, 1, 0.75]
 
 
 def test_series_do_not_depend_on_their_blocks(monkeypatch):

@@ -30,6 +30,7 @@ from swarmlab.plugin import (
     Trigger,
     hookimpl,
 )
+from swarmlab.plugin.hosting.caller import PluginCaller, to_scope
 from swarmlab.plugin.hosting.circuit_breaker import BreakerChange, CircuitBreaker
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
@@ -452,3 +453,52 @@ def test_only_timeouts_for_several_services_end_the_calls_for_all(hangs, broken,
     assert (harness.on("vault")["n0"] == 0) == keeps_rule
     marked = {task.service_id for task in harness.view.tasks() if task.annotations.labels.get("swarmlab.unchecked")}
     assert marked == {service.id for service in services[: broken + (not keeps_rule)]}
+
+
+def call_for(caller, service, work=lambda: "called", plugin="rule", hook="swarmlab_filter"):
+    """Return the result of one call in a round of its own."""
+    result = caller.call(work, plugin, hook, "left out", scope=to_scope(hook, service))
+    caller.pop_faults()
+    return result
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("pause", "last", "result"),
+    [
+        (20, {}, "left out"),
+        (40, {}, "called"),
+        (1, {"plugin": "other"}, "called"),
+        (1, {"hook": "swarmlab_score"}, "called"),
+    ],
+)
+def test_only_recent_timeouts_of_one_hook_add_up(runner, pause, last, result):
+    caller = PluginCaller(strict=False, deadlines=runner, limits=SHORT)
+    for service, others in ("a", {}), ("b", {}), ("c", last):
+        runner.clock.go_on(pause * SECOND)
+        call_for(caller, service, runner.hang, **others)
+    assert call_for(caller, "vault") == result
+
+
+@pytest.mark.quick
+def test_one_timeout_in_the_trial_blocks_the_whole_hook_again(runner):
+    caller = PluginCaller(strict=False, deadlines=runner, limits=SHORT)
+    for service in "abc":
+        call_for(caller, service, runner.hang)
+    runner.clock.go_on(600 * SECOND)
+    call_for(caller, "d", runner.hang)
+    assert call_for(caller, "vault") == "left out"
+
+
+@pytest.mark.quick
+def test_a_breaker_ends_with_a_change_of_its_service_or_plugin(runner):
+    caller = PluginCaller(strict=False, deadlines=runner, limits=SHORT)
+    for plugin, service in ("rule", "a"), ("rule", "b"), ("other", "b"):
+        call_for(caller, service, runner.hang, plugin)
+    call_for(caller, "a", runner.hang, "taste", "swarmlab_score")
+    assert [*map(caller.find_blocked_rules, "abc")] == [{"rule"}, {"rule", "other"}, set()]
+    assert [*map(caller.has_blocked_plugin, ("swarmlab_filter", "swarmlab_limit"))] == [True, False]
+    caller.reset_service("a")
+    assert [*map(caller.find_blocked_rules, "ab")] == [set(), {"rule", "other"}]
+    caller.reset_breakers(["rule"])
+    assert caller.blocked_hooks == (("other", "swarmlab_filter for b"),)

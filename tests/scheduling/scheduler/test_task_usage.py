@@ -1,11 +1,13 @@
 """A view has the usage of each of its tasks."""
 
+import math
 import random
 
+import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Host, TaskUsage
+from swarmlab.plugin import Host, Move, Placement, TaskUsage
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view
@@ -38,3 +40,59 @@ def test_a_resource_without_samples_has_an_estimate():
     columns.reset(snapshot)
     used = columns.cluster_view(snapshot, api.Instant(0), random.Random(0), host).task_usage()
     assert [used[task.id] for task in tasks] == [TaskUsage(*one, 1) for one in ((1, 10), (2, 10), (9, 99), (4, 50))]
+
+
+def to_percentile(values, share):
+    return sorted(values)[math.ceil(share * len(values)) - 1]
+
+
+@pytest.mark.quick
+@pytest.mark.search(6)
+def test_the_usage_of_any_branch_is_that_of_its_tasks(seed):
+    """The branches are read in any order, and with two percentiles and two windows."""
+    rng, host, columns = random.Random(seed), Host.load(), SchedulerColumns()
+    services, nodes = [a_service("web", 4), a_service("db", 4, cpus=1, memory=9)], ["n0", "n1", "n2"]
+    tasks = [
+        a_task(f"{service.id}.{slot}", service, node=rng.choice(nodes), slot=slot, state=api.TaskState.RUNNING)
+        for service in services
+        for slot in range(1, 5)
+    ]
+    # The last task has no samples, and the others have one each ten seconds.
+    samples = {task.id: [(rng.randint(1, 999), rng.randint(1, 999)) for _ in range(6)] for task in tasks[:-1]}
+    host.usage_history = UsageHistory()
+    for at in range(6):
+        amounts = [[own[at][row] for own in samples.values()] for row in (0, 1)]
+        host.usage_history.add(10 * at * api.SECOND, list(samples), amounts)
+    snapshot = a_view(*map(a_node, nodes), *services, *tasks)
+    columns.reset(snapshot)
+    branches = [(columns.cluster_view(snapshot, 50 * api.SECOND, rng, host), [], {})]
+
+    def compute(row, share, count, placed, moved):
+        series = {name: [each[row] for each in own[-count:]] for name, own in samples.items()}
+        own = {name: to_percentile(values, share) for name, values in series.items()}
+        means = {"web": sum(own[task.id] for task in tasks[:4]) // 4, "db": sum(own[t.id] for t in tasks[4:7]) // 3}
+        own["db.4"], series["db.4"], used = means["db"], [means["db"]] * count, {}
+        for node in nodes:
+            sums = [sum(series[task.id][at] for task in tasks if task.node_id == node) for at in range(count)]
+            used[node] = to_percentile(sums, share) + sum(means[name] for name, on in placed if on == node)
+        for task in (task for task in tasks if task.id in moved):
+            used[task.node_id] -= own[task.id]
+            used[moved[task.id]] += own[task.id]
+        return [max(used[node], 0) for node in nodes], means["db"], own
+
+    for _ in range(16):
+        view, placed, moved = rng.choice(branches[-3:])
+        name, task, at = rng.choice(["web", "db"]), rng.choice(tasks).id, rng.randrange(3)
+        if rng.random() < 0.7:
+            placement = Placement.of(view.group_of(name).id, [2 * (node == nodes[at]) for node in nodes])
+            branches.append((view.after(placement), [*placed, *[(name, nodes[at])] * 2], moved))
+        else:
+            branches.append((view.after(Move(task, nodes[at], "")), placed, moved | {task: nodes[at]}))
+        view, placed, moved = rng.choice(branches[-3:])
+        share, count = rng.choice([(0.5, 6), (0.95, 6), (0.5, 3)])
+        window = 10 * count * api.SECOND
+        usage, own = view.usage(view.group_of("db"), share, window), view.task_usage(share, window)
+        for row, key in enumerate(("nano_cpus", "memory_bytes")):
+            amounts = {name: getattr(each, key) for name, each in own.items()}
+            seen = getattr(usage, key).tolist(), getattr(usage, f"need_{key}"), amounts
+            assert seen == compute(row, share, count, placed, moved)

@@ -1,0 +1,196 @@
+"""After each kind of change, the columns of earlier plans give the same facts as new ones."""
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import apply
+from swarmlab.plugin import Host, Trigger
+from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.scheduling.facts.node_availability import SWITCHED_OFF
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, MovePromise, to_promise_resource
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
+from swarmlab.testing import START, a_node, a_service, a_task, a_view, an_endpoint
+
+pytestmark = pytest.mark.quick
+
+ALLOW = "swarmlab.rebalance.allow"
+RUNNING = api.TaskStatus(state=api.TaskState.RUNNING, timestamp=START)
+ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE)
+SOCKET = api.Mount(source="/var/run/docker.sock", target="/var/run/docker.sock")
+NETWORK = api.Network(id="net", spec=api.NetworkSpec(annotations=api.Annotations("net")), driver_state=api.Driver("a"))
+HOST_NETWORK = replace(NETWORK, driver_state=api.Driver("host"))
+NODES = [a_node(f"n{at}", labels={"zone": "a"}) for at in range(4)]
+LATER = MovePromise(objection="its owner has not opted in", if_opted_in=MovePromise())
+
+
+def with_task_spec(service, **fields):
+    return replace(service, spec=replace(service.spec, task=replace(service.spec.task, **fields)))
+
+
+def with_host_port(service):
+    return replace(service, spec=replace(service.spec, endpoint=api.EndpointSpec(ports=an_endpoint(80).ports)))
+
+
+#: The tasks of each may move, until one change ends that.
+SERVICES = [
+    a_service("web", 2, cpus=1, constraints=["node.labels.zone==a"]),
+    with_task_spec(a_service("job", 2, labels={ALLOW: "jobs"}), restart=ON_FAILURE),
+    with_host_port(a_service("port", 2)),
+    with_task_spec(a_service("proxy", 2, mounts=[SOCKET]), networks=(api.NetworkAttachmentConfig(target="net"),)),
+]
+TASKS = [
+    replace(a_task(f"{service.id}.{slot}", service, node=f"n{slot}", slot=slot), status=RUNNING)
+    for service in SERVICES
+    for slot in (1, 2)
+]
+FIRST = VettingContext(
+    a_view(*NODES, NETWORK, *SERVICES, *TASKS, PROMISE_EXTENSION, to_promise_resource("port", MovePromise())),
+    RebalancerState(settings=RebalancerSettings(allow="node-address")),
+    Trigger("drift"),
+    (),
+    START + api.MINUTE,
+)
+
+
+def commit(context, *actions):
+    snapshot = context.snapshot
+    result = apply(snapshot, [actions], context.now, snapshot.version + 1)
+    assert result.snapshot is not snapshot
+    return context._replace(snapshot=result.snapshot)
+
+
+def update(kind, key, **fields):
+    return lambda context: commit(context, api.Update(replace(context.snapshot.get(kind, key), **fields)))
+
+
+def update_spec(kind, key, **fields):
+    return lambda context: update(kind, key, spec=replace(context.snapshot.get(kind, key).spec, **fields))(context)
+
+
+def label(service, labels):
+    return update_spec(api.Service, service, annotations=api.Annotations(service, labels))
+
+
+def promise(value):
+    stored = to_promise_resource("port", value)
+    return update(api.Resource, stored.id, payload=stored.payload)
+
+
+def set_state(**fields):
+    return lambda context: context._replace(state=replace(context.state, **fields))
+
+
+def set_context(**fields):
+    return lambda context: context._replace(**fields)
+
+
+#: {name: the steps that prepare a change, and then that change}
+CHANGES = {
+    "a service forbids moves": [label("web", {"swarmlab.rebalance": "never"})],
+    "a service no longer allows moves of jobs": [label("job", {})],
+    "a service gets a term": [label("web", {"swarmlab.affinity.far": "service!=job"})],
+    "a service gets a port": [
+        set_state(settings=RebalancerSettings()),
+        update_spec(api.Service, "web", endpoint=api.EndpointSpec(ports=an_endpoint(81).ports)),
+    ],
+    "a service grows": [update_spec(api.Service, "web", task=a_service("web", cpus=3.5).spec.task)],
+    "a service shrinks": [update_spec(api.Service, "web", replicated=api.ReplicatedService(1))],
+    "a service is created": [lambda context: commit(context, api.Create(a_service("agent", mode="global")))],
+    "a node becomes a manager": [update(api.Node, "n1", role=api.NodeRole.MANAGER)],
+    "a node loses its label": [update_spec(api.Node, "n0", annotations=api.Annotations())],
+    "a node sleeps": [update(api.Node, "n3", status=SWITCHED_OFF)],
+    "a node joins": [lambda context: commit(context, api.Create(a_node("a")))],
+    "a node and a term change together": [
+        lambda context: label("job", {"swarmlab.affinity.far": "service!=web"})(
+            update_spec(api.Node, "n3", annotations=api.Annotations())(context)
+        )
+    ],
+    "a network gets another driver": [update(api.Network, "net", driver_state=api.Driver("b"))],
+    "a task stops": [update(api.Task, "web.1", desired_state=api.TaskState.SHUTDOWN)],
+    "a task fails": [update(api.Task, "job.2", status=api.TaskStatus(state=api.TaskState.FAILED))],
+    "a task gets the address of its node": [
+        set_state(settings=RebalancerSettings()),
+        update(api.Task, "web.2", networks=(api.NetworkAttachment(network=HOST_NETWORK),)),
+    ],
+    "a task is created": [
+        lambda context: commit(context, api.Create(replace(TASKS[0], id="web.3", slot=3, node_id="n0")))
+    ],
+    "the mover objects": [promise(MovePromise(objection="it is busy"))],
+    "the mover keeps a task": [promise(MovePromise(staying_tasks={"port.1": "it is busy"}))],
+    "a setting ends": [set_state(settings=RebalancerSettings())],
+    "a setting forbids moves": [set_state(settings=RebalancerSettings(only_labelled=True))],
+    "a move fails": [set_state(failures=(api.FailedMove(at=START, service="web", why="it crashed"),))],
+    "a plan is requested": [label("web", {"swarmlab.rebalance": "plan"}), set_context(trigger=Trigger("manual"))],
+    "a plan is for one service": [set_context(services=("job",))],
+    "a plan empties a node": [
+        update_spec(
+            api.Service,
+            "web",
+            replicated=api.ReplicatedService(1),
+            update=api.UpdateConfig(order=api.UpdateOrder.START_FIRST),
+        ),
+        set_context(emptied=("n1",)),
+    ],
+    "a plan finds spare nodes": [promise(LATER), set_context(finds_spare=True)],
+    "a node flaps": [set_context(flapping=("n0",))],
+    "tasks fail on a node": [set_context(history=FailureHistory(((FIRST.now, ("web", 1), "n0"),) * 5))],
+    "time passes": [lambda context: context._replace(now=context.now + api.HOUR)],
+}
+
+
+@pytest.fixture(scope="module")
+def host():
+    host = Host.load("spread", ["affinity"], strict=True)
+    host.usage_history = UsageHistory()
+    host.usage_history.add(FIRST.now, [task.id for task in TASKS], [range(1, 9), range(11, 19)])
+    return host
+
+
+def read_facts(context, host, columns):
+    context = context._replace(columns=columns)
+    rules = ProposerRules(context, MoveChecks(context), {})
+    view = create_view(context, host, rules)
+    view.set_move_rules(rules, rules.find_targets)
+    nodes, groups, usage = view.nodes, [*map(view.group_of, view.services)], view.usage()
+    arrays = nodes.cpu_free, nodes.tasks, nodes.guests, nodes.ready, nodes.asleep, nodes.on_hold, usage.nano_cpus
+    arrays += (*map(nodes.tasks_of, view.services), *map(nodes.failures_of, groups))
+    return {
+        "services": (dict(view.services), groups, [*map(view.terms, view.services)]),
+        "columns": [each.tolist() for each in arrays],
+        "tasks": (view.all_tasks(), view.task_usage()),
+        "targets": {task.id: view.move_targets(task).tolist() for task in view.movable_tasks()},
+    }
+
+
+def test_all_tasks_may_move_at_first(host):
+    assert sorted(read_facts(FIRST, host, None)["targets"]) == sorted(task.id for task in TASKS)
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_change_and_its_reversal_reach_the_cached_facts(name, host):
+    before, columns = FIRST, SchedulerColumns()
+    for step in CHANGES[name][:-1]:
+        before = step(before)
+    after = CHANGES[name][-1](before)
+    first = read_facts(before, host, columns)
+    assert read_facts(after, host, columns) == read_facts(after, host, None) != first
+    assert read_facts(before, host, columns) == first
+
+
+@pytest.mark.search(3)
+def test_changes_in_any_order_reach_the_cached_facts(seed, host):
+    rng, context, columns = random.Random(seed), FIRST, SchedulerColumns()
+    for name in rng.sample(sorted(CHANGES), 12):
+        for step in CHANGES[name]:
+            context = step(context)
+        context = context._replace(now=context.now + api.SECOND)
+        assert read_facts(context, host, columns) == read_facts(context, host, None), name
