@@ -40,6 +40,7 @@ SCENARIO_HEADINGS: dict[type[scenario.ScenarioObject], str] = {
     scenario.Scenario: "The file",
     scenario.NodeEntry: "Nodes",
     scenario.ServiceEntry: "Services",
+    scenario.UsageEntry: "Usage",
     scenario.UpdateEntry: "Updates and rollbacks",
     scenario.RestartEntry: "Restarts",
     scenario.TaskEntry: "Tasks",

@@ -27,13 +27,15 @@ from swarmlab.laboratory.experiment.runs import (
     parse_preemption_cost,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.python_run import find_free_name, list_plugins, to_parameters
+from swarmlab.laboratory.python_run import to_parameters
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
 from swarmlab.plugin.hosting.python_arguments import (
     PathArgument,
     StrategyArgument,
+    find_free_name,
+    list_plugins,
     to_path_text,
     to_plugin,
     to_queue,

@@ -1,8 +1,7 @@
 """Runs a workload from Python, in the caller's process: for notebooks, scripts and debuggers."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
-from itertools import chain, count
-from typing import Any, cast
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
@@ -11,13 +10,12 @@ from swarmlab.laboratory.ab.trial_folder import load_runs
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
 from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
-from swarmlab.plugin.hosting.hook_implementations import hooks_of
-from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, Catalog, to_plugin_name
+from swarmlab.plugin.hosting.loading import Catalog
 from swarmlab.plugin.hosting.python_arguments import (
     PathArgument,
     StrategyArgument,
+    name_plugins,
     to_path_text,
-    to_plugin,
     to_queue,
     to_strategy,
 )
@@ -64,7 +62,7 @@ def run_workload(
         else to_strategy("" if rebalance is None else rebalance, "rebalance", "rebalance")
     )
     queue_name, queue_plugin = to_queue("" if queue is None else queue)
-    specs, offers = _name_plugins(plugins)
+    specs, offers = name_plugins(plugins)
     run = Run(
         workload=to_path_text(workload, "workload"),
         cluster=to_path_text(cluster or "", "cluster"),
@@ -94,30 +92,5 @@ def to_parameters(given: Mapping[str, Any] | None) -> dict[str, str]:
     return {name: _to_text(name, value) for name, value in (given or {}).items()}
 
 
-def list_plugins(given: object) -> list[object]:
-    """Return an argument with one plugin or several as a list."""
-    is_several = isinstance(given, Iterable) and not isinstance(given, str | bytes) and not hooks_of(given)
-    return list(cast("Iterable[object]", given)) if is_several else [given]
-
-
-def find_free_name(name: str, taken: Collection[str]) -> str:
-    """Return the name, with a number if it is taken."""
-    return next(one for one in chain([name], (f"{name}-{number}" for number in count(2))) if one not in taken)
-
-
 def _to_text(name: str, value: object) -> str:
     return str(value).lower() if isinstance(value, bool) and name.startswith(SETTING_PREFIX) else str(value)
-
-
-def _name_plugins(given: object) -> tuple[tuple[str, ...], dict[str, tuple[object, str]]]:
-    """Return `Run.plugins`, and the offers of the objects among them. An object whose name is taken gets a number."""
-    plugins = [to_plugin(one) for one in list_plugins(given)]
-    taken = {*DEFAULT_PLUGINS, *(to_plugin_name(spec) for spec, plugin in plugins if plugin is None)}
-    specs, offers = [], dict[str, tuple[object, str]]()
-    for name, plugin in plugins:
-        spec = name
-        if plugin is not None:
-            spec = find_free_name(name, {*taken, *offers})
-            offers[spec] = plugin, ""
-        specs.append(spec)
-    return tuple(specs), offers

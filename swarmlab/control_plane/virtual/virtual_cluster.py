@@ -477,9 +477,9 @@ def found_virtual_cluster(
     """Return a new cluster with these nodes. Those that are READY are up.
 
     The random generators are those of the first manager of a `SimCluster` with the same seed, so both make the same
-    choices. The scheduler keeps no reasons, which nothing reads here. Nobody requests moves, so there is a rebalancer
-    only if a strategy or plugin plans them, or with `settings` for it. If `exact`, a round follows each commit at once,
-    and tasks start and stop in no time.
+    choices. The scheduler keeps reasons only with `Host.explained_nodes`. Nobody requests moves, so there is a
+    rebalancer only if a strategy or plugin plans them, or with `settings` for it. If `exact`, a round follows each
+    commit at once, and tasks start and stop in no time.
     """
     rng = cache(lambda name: derived_rng(seed, f"manager@0/{name}"))
     store = Store(ImmediateProposer(), lambda: EPOCH, history=0)
@@ -497,7 +497,7 @@ def found_virtual_cluster(
         pace=api.Duration(0) if exact else STEP_DELAY,
         rng=rng,
         afresh=True,
-        explains=False,
+        explains=bool(host.explained_nodes),
         moves=bool(host.registry.proposers or settings),
         wrap_scheduler=wrap_scheduler,
     )

@@ -18,7 +18,6 @@ from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX, ObstacleCounter
 from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.control_plane.virtual.simulation import (
-    CommittingCluster,
     ObservedCluster,
     find_settings,
     load_simulation_host,
@@ -84,7 +83,7 @@ from swarmlab.scheduling.moves import MOVE_TIMEOUT
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.scene_observer import SceneObserver
-    from swarmlab.sim import ScenarioResult
+    from swarmlab.sim import ScenarioResult, SimCluster
 
 
 class DecisionLog:
@@ -167,14 +166,27 @@ def simulate(
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
     with open_host(run, strategy, queue, own) as host:
-        if is_scenario(run.workload):
-            return simulate_scenario(run, host, log, progress, watch)[0]
-        if trace is None:
-            text = as_pool(run.workload) if run.queue and not run.cluster else run.workload
-            trace = open_trace(text, run.seed, cluster=run.cluster)
-        trace, notes = with_cluster(trace, run.cluster, run.seed)
-        notes = [*report_notes(trace.about), *notes]
-        return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes)
+        return simulate_with_host(run, host, log=log, progress=progress, watch=watch, trace=trace)
+
+
+def simulate_with_host(
+    run: Run,
+    host: Host,
+    *,
+    log: Path | None = None,
+    progress: Callable[[float], None] | None = None,
+    watch: RunObserver | None = None,
+    trace: Trace | None = None,
+) -> RunResult:
+    """Do what `simulate` does, with strategies and plugins that are loaded already."""
+    if is_scenario(run.workload):
+        return simulate_scenario(run, host, log, progress, watch)[0]
+    if trace is None:
+        text = as_pool(run.workload) if run.queue and not run.cluster else run.workload
+        trace = open_trace(text, run.seed, cluster=run.cluster)
+    trace, notes = with_cluster(trace, run.cluster, run.seed)
+    notes = [*report_notes(trace.about), *notes]
+    return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes)
 
 
 @contextmanager
@@ -291,7 +303,8 @@ def simulate_trace(
             result = replace(result, reasons=to_pool_reasons(result.periods))
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
-            result = replace(result, reasons=replace(reasons, overload=metrics.read_overload()))
+            reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
+            result = replace(result, reasons=reasons)
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(
             result,
@@ -592,9 +605,14 @@ def simulate_scenario(
     scene = _scene_observer(run, of_scenario=True) if run.scene else None
     observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
-    def follow(cluster: CommittingCluster) -> None:
+    def follow(cluster: "SimCluster") -> None:
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
+        if scenario.has_usage:
+            from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
+
+            usage = ScenarioMeter(scenario, cluster, run.warmup)
+            metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
         observed.append((cluster, metrics))
         for observer in _observers(watch, scene):
             observer(cluster, end)

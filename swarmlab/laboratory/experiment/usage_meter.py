@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
 from swarmlab.laboratory.experiment.runs import NodeOverload
@@ -59,6 +60,7 @@ class UsageMeter:
         self.on_sample: Callable[[], None] = lambda: None
         self._places = {node.id: place for place, node in enumerate(cluster.view.nodes(), _NOWHERE + 1)}
         self._capacity = np.zeros((2, len(self._places) + 1))
+        self._accepts_tasks = np.zeros(len(self._places) + 1, np.bool_)
         for node in cluster.view.nodes():
             self._set_capacity(node)
         self._reserved = np.array([(one.resources.nano_cpus, one.resources.memory_bytes) for one in trace.kinds]).T
@@ -90,16 +92,16 @@ class UsageMeter:
     def read_metrics(self) -> dict[str, float]:
         """Return the metrics from the end of the warm-up until now."""
         self._advance()
-        return _to_metrics(self._totals)
+        return to_metrics(self._totals)
 
     def read_series(self) -> dict[str, float]:
         """Return the metrics of this instant."""
         self._advance()
         amounts = self._compute_amounts()
-        series = _to_metrics(self._compute_rates(amounts)[0])
+        series = to_metrics(self._compute_rates(amounts)[0])
         if series["overloaded_time"] and self._elapsed >= self._warmup:
             self._record_overload(amounts)
-        return series
+        return series | measure_balance(self._compute_shares(amounts)[:, self._accepts_tasks])
 
     def read_node_shares(self, at: api.Instant) -> dict[str, tuple[float, float]]:
         """Return {node: the used shares of its CPU and memory} at an instant since the last commit and call."""
@@ -180,7 +182,7 @@ class UsageMeter:
         overloaded = seconds[excess.any(axis=0) & (place != _NOWHERE)].sum()
         node_seconds = len(self._places) * max(until - max(self._elapsed, self._warmup), 0) / api.SECOND
         waiting = demand[:, place == _NOWHERE].sum(axis=1)
-        self._totals += _to_fractions(overloaded, node_seconds, demand, excess / np.maximum(load, 1), waiting)
+        self._totals += to_fractions(overloaded, node_seconds, demand, excess / np.maximum(load, 1), waiting)
         self._cpu_seconds += np.bincount(place, (load[0] - excess[0]) / 1e9 * seconds, len(self._cpu_seconds))
         self._elapsed = until
 
@@ -211,7 +213,7 @@ class UsageMeter:
         demand = np.array([np.bincount(places, row, nodes + 1) for row in amounts * is_demand], np.float64)
         excess = np.maximum(load - self._capacity, 0)
         overloaded = int(np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0)))
-        rates = _to_fractions(overloaded, nodes, demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
+        rates = to_fractions(overloaded, nodes, demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
         return rates, load[0] - excess[0]
 
     def _sample(self) -> None:
@@ -252,6 +254,8 @@ class UsageMeter:
             self._update_loads(owner, view)
 
     def _set_capacity(self, node: api.Node) -> None:
+        is_active = node.spec.availability is api.NodeAvailability.ACTIVE
+        self._accepts_tasks[self._places[node.id]] = is_active and node.status.state is api.NodeState.READY
         if node.description is not None and (resources := node.description.resources) is not None:
             self._capacity[:, self._places[node.id]] = resources.nano_cpus, resources.memory_bytes
 
@@ -313,14 +317,24 @@ def _is_starting(task: api.Task) -> bool:
     return occupies_node(task) and is_live(task) and task.status.state < api.TaskState.RUNNING
 
 
-def _to_fractions(overloaded: float, nodes: float, demand: Floats, unserved_share: Floats, waiting: Floats) -> Floats:
+def to_fractions(overloaded: float, nodes: float, demand: Floats, unserved_share: Floats, waiting: Floats) -> Floats:
     """Return the numerators and the denominators of the metrics. The arrays have CPU first, and then memory."""
     unserved, whole = (demand * unserved_share).sum(axis=1), demand.sum(axis=1)
     main = 0 if whole[0] else 1
     return np.array([(overloaded, *unserved, waiting[main]), (nodes, *whole, whole[main])])
 
 
-def _to_metrics(fractions: Floats) -> dict[str, float]:
+def measure_balance(shares: Floats) -> dict[str, float]:
+    """Return the series of balance for the used shares of the nodes that accept tasks: CPU first, and then memory."""
+    series = {}
+    for resource, load in zip(("cpu", "memory"), shares, strict=True):
+        series[f"imbalance_measured_{resource}"] = float(quality.imbalance(load))
+        series[f"headroom_measured_{resource}"] = 1.0 - float(load.max(initial=0.0))
+    return series
+
+
+def to_metrics(fractions: Floats) -> dict[str, float]:
+    """Return the metrics for a result of `to_fractions`, or for a sum of such results."""
     return {
         name: part / whole if whole else 0.0 for name, part, whole in zip(_METRICS, *fractions.tolist(), strict=True)
     }

@@ -108,6 +108,8 @@ class Host(HookCalls):
     usage_reads: int = 0
     #: Number of jobs of services that its queue may preempt in ten minutes.
     preemption_budget: int = PREEMPTION_BUDGET
+    #: Nodes without a task whose scores or refusals each decision records, for a simulation that explains; 0: a few.
+    explained_nodes: int = 0
     #: Seed and calendar for its queue.
     run_facts: RunFacts = RunFacts()
 

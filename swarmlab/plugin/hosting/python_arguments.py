@@ -3,15 +3,16 @@
 import copy
 import inspect
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
+from itertools import chain, count
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 from swarmlab import api
 from swarmlab.plugin.hookspecs import hookimpl
 from swarmlab.plugin.hosting.hook_implementations import create_manager, hooks_of
-from swarmlab.plugin.hosting.loading import is_file, list_strategy_classes, to_plugin_name
+from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, is_file, list_strategy_classes, to_plugin_name
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.plugin.strategy import Strategy
 
@@ -92,6 +93,31 @@ def to_plugin(given: object) -> tuple[str, object]:
         wanted = "a name, a file, a function with @hookimpl, or an object, class or module with such functions"
         raise api.InvalidSpec(f"plugins has {given!r}, wanted: {wanted}")
     return name, plugin
+
+
+def list_plugins(given: object) -> list[object]:
+    """Return an argument with one plugin or several as a list."""
+    is_several = isinstance(given, Iterable) and not isinstance(given, str | bytes) and not hooks_of(given)
+    return list(cast("Iterable[object]", given)) if is_several else [given]
+
+
+def find_free_name(name: str, taken: Collection[str]) -> str:
+    """Return the name, with a number if it is taken."""
+    return next(one for one in chain([name], (f"{name}-{number}" for number in count(2))) if one not in taken)
+
+
+def name_plugins(given: object) -> tuple[tuple[str, ...], dict[str, tuple[object, str]]]:
+    """Return `Run.plugins`, and the offers of the objects among them. An object whose name is taken gets a number."""
+    plugins = [to_plugin(one) for one in list_plugins(given)]
+    taken = {*DEFAULT_PLUGINS, *(to_plugin_name(spec) for spec, plugin in plugins if plugin is None)}
+    specs, offers = [], dict[str, tuple[object, str]]()
+    for name, plugin in plugins:
+        spec = name
+        if plugin is not None:
+            spec = find_free_name(name, {*taken, *offers})
+            offers[spec] = plugin, ""
+        specs.append(spec)
+    return tuple(specs), offers
 
 
 def to_queue(given: Any) -> tuple[str, object]:

@@ -220,7 +220,7 @@ def record_placement(
             if is_stepwise and (ranks := view.deciding_ranks(group)) is not None:
                 levels = [(ranks, *levels[0])]
             zeros = table.base.zeros  # What columns without any count are.
-            others = _best(left, [key for key in levels[0] if key is not zeros], MAX_NEXT_BEST)
+            others = _best(left, [key for key in levels[0] if key is not zeros], host.explained_nodes or MAX_NEXT_BEST)
             places = np.concatenate((chosen, others))
     refused, parts = view.refusals(group), view.score_parts(group)
     record = DecisionRecord(
@@ -241,7 +241,7 @@ def record_placement(
             record,
             shortages=count_shortages(refused),
             refused=count_refusals(refused, rows),
-            misses=nearest_refusals(table, group, refused, rows),
+            misses=nearest_refusals(table, group, refused, rows, host.explained_nodes or MAX_REFUSED_NODES),
         )
     nodes = RecordedNodes(
         table.ids,
@@ -315,7 +315,7 @@ def count_refusals(refused: Sequence[Refusals], rows: Ints) -> tuple[RefusalCoun
 
 
 def nearest_refusals(
-    table: BranchNodeTable, group: Group, refused: Sequence[Refusals], rows: Ints
+    table: BranchNodeTable, group: Group, refused: Sequence[Refusals], rows: Ints, most: int = MAX_REFUSED_NODES
 ) -> tuple[RefusedNode, ...]:
     """Return the nodes that the fewest filters refuse, lower ids first. `rows`: result of `refused_rows`."""
     if not len(rows):
@@ -323,7 +323,7 @@ def nearest_refusals(
     filters = np.zeros(len(rows), np.int16)  # numpy sorts 16-bit integers stably in linear time.
     for refusal in refused:
         filters += refusal.mask[rows]
-    nearest = rows[filters.argsort(kind="stable")[:MAX_REFUSED_NODES]].tolist()
+    nearest = rows[filters.argsort(kind="stable")[:most]].tolist()
     return tuple(
         RefusedNode(table.ids[place], tuple(refusal_texts(group, table, refused, place).items())) for place in nearest
     )

@@ -150,6 +150,26 @@ class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
         return TaskEntry(prepare=self.prepare, start=self.start, stop=self.stop, run=self.run if ends else None)
 
 
+class UsageEntry(ScenarioObject, frozen=True, kw_only=True):
+    """What each task really uses."""
+
+    #: CPUs that each task uses. By default, it uses those that it reserves.
+    cpus: float | None = None
+    #: Memory that each task uses. By default, it uses what it reserves.
+    memory: str | None = None
+
+    def amounts(self) -> tuple[int | None, int | None]:
+        """Return the nano-CPUs and the bytes; None for one that is not given. Raises `InvalidSpec`."""
+        cpus = None if self.cpus is None else parse_cpus(str(self.cpus))
+        return cpus, None if self.memory is None else parse_bytes(self.memory)
+
+
+def split_replica(text: str) -> tuple[str, int]:
+    """Return the service and the slot of "web.2"; for the name of a service, that and 0."""
+    name, _, slot = text.rpartition(".")
+    return (name, int(slot)) if name and slot.isdecimal() and int(slot) else (text, 0)
+
+
 class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     """Service with the behaviour of its tasks."""
 
@@ -167,6 +187,9 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     memory: str = "0"
     #: Generic resources that each task reserves, such as `gpu=1`.
     generic: str = ""
+    #: What each task that runs this `image` really uses. If a scenario has any usage, strategies and plugins get a
+    #: sample of each running task every ten seconds, and `--workload` reports overload.
+    usage: UsageEntry | None = None
     #: Labels of the service.
     labels: Mapping[str, str] = field(default_factory=dict)
     #: List of constraints, such as `node.labels.zone==a`.
@@ -356,6 +379,9 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     update: Mapping[str, ServiceEntry] | None = None
     #: Scales services: {service: replicas}.
     scale: Mapping[str, int] | None = None
+    #: Changes what tasks use: {service: usage}, or {service.slot: usage} for one replica, such as `web.2`. An amount
+    #: that you omit stays as it is.
+    usage: Mapping[str, UsageEntry] | None = None
     #: Rolls this service back.
     rollback: str | None = None
     #: Removes this service.
@@ -494,6 +520,16 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     tasks: TaskEntry = TaskEntry()
     #: Ignore events that the cluster rejects, or that occur while no manager is up.
     lenient: bool = False
+
+    @property
+    def service_names(self) -> set[str]:
+        """Names of all services, including those deployed later."""
+        return {name for name, _ in self._service_entries()}
+
+    @property
+    def has_usage(self) -> bool:
+        """Whether a service or an event says what tasks use."""
+        return any(entry.usage for _, entry in self._service_entries()) or any(event.usage for event in self.events)
 
     def network(self) -> NetworkModel:
         """Return the model of the network between manager and workers."""

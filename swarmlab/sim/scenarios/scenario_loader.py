@@ -12,6 +12,7 @@ import msgspec
 import yaml
 
 from swarmlab import api
+from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.api.quantities import parse_bytes, parse_duration
 from swarmlab.api.validation import check_service_spec
 from swarmlab.api.yaml_limits import YamlLimits
@@ -27,7 +28,9 @@ from swarmlab.sim.scenarios.scenario import (
     Scenario,
     ScenarioObject,
     ServiceEntry,
+    UsageEntry,
     parse_word,
+    split_replica,
 )
 
 _STACK_HINT = (
@@ -251,6 +254,26 @@ def _check_service(name: str, service: ServiceEntry) -> None:
     Constraints.parse(service.constraints)
     if service.tasks is not None:
         service.tasks.model()
+    if service.usage is not None:
+        _check_usage(service.usage)
+
+
+def _check_usage(usage: UsageEntry) -> None:
+    _require(usage != UsageEntry(), "usage is empty, wanted cpus, memory or both")
+    for given, amount in zip((usage.cpus, usage.memory), usage.amounts(), strict=True):
+        _require(0 <= (amount or 0) <= MOST_USAGE, f"usage {given}, wanted 0 or more, and what a machine can have")
+
+
+def _check_replica(scenario: Scenario, text: str, services: Collection[str]) -> None:
+    """Check that the text names a service, or a replica that the service has at some time."""
+    name, slot = split_replica(text)
+    _check_names("service", [name], services)
+    sizes = [entry.replicas for _, own, entry in _services(scenario) if own == name and entry.mode == "replicated"]
+    sizes += [event.scale[name] for event in scenario.events if event.scale and name in event.scale]
+    most = max(sizes, default=0)
+    _require(
+        slot <= most, f"{name} has no replica {slot}, wanted {name}" + f", or {name}.1 to {name}.{most}" * (most > 0)
+    )
 
 
 def _event_checks(
@@ -290,6 +313,11 @@ def _event_checks(
         yield f".freeze.{name}", partial(_parse_duration, span)
     for name, size in (event.memory or {}).items():
         yield f".memory.{name}", partial(parse_bytes, size)
+    if event.usage is not None:
+        yield place, partial(_require, bool(event.usage), "wanted at least one service")
+    for name, usage in (event.usage or {}).items():
+        yield f".usage.{name}", partial(_check_replica, scenario, name, services)
+        yield f".usage.{name}", partial(_check_usage, usage)
     if event.expect is not None:
         for inner, check in _expectation_checks(scenario, event.expect, nodes, services):
             yield f".expect{inner}", check

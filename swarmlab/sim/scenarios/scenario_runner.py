@@ -27,8 +27,8 @@ from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
-from swarmlab.plugin.hosting.loading import DEFAULT_ALIASES, DEFAULT_PLUGINS
-from swarmlab.plugin.hosting.python_arguments import PathArgument, StrategyArgument, to_path, to_strategy
+from swarmlab.plugin.hosting.loading import DEFAULT_ALIASES, DEFAULT_PLUGINS, load_installed, with_offers
+from swarmlab.plugin.hosting.python_arguments import PathArgument, StrategyArgument, name_plugins, to_path, to_strategy
 from swarmlab.scheduling.facts.task_states import waits_for_room
 from swarmlab.scheduling.rebalancer import configure, pause, resume
 from swarmlab.scheduling.rebalancer.settings import AUTO
@@ -37,6 +37,7 @@ from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.scenarios.expectations import failed_expectations, find_service
 from swarmlab.sim.scenarios.scenario import EventEntry, Expectation, NodeEntry, Scenario, ServiceEntry
 from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS, PLANNED, has_sides, load_scenario
+from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
 
 if TYPE_CHECKING:
     from swarmlab.sim.scenarios.client_workload import ClientWorkload
@@ -135,6 +136,7 @@ def run_scenario(
     seed: int = 0,
     log: PathArgument | None = None,
     *,
+    plugins: object = (),
     parameters: Mapping[str, str] | None = None,
     progress: Callable[[float], None] | None = None,
     regret: str = "",
@@ -148,7 +150,8 @@ def run_scenario(
         strategy: As for `run_workload`; None: the first one of the scenario.
         seed: Seed of all random choices.
         log: File for the decision log, one JSON object per line.
-        parameters: Parameters of the strategy, and settings of the rebalancer as rebalancer.KEY.
+        plugins: One plugin or several, as for `run_workload`.
+        parameters: Parameters of the strategy, options as PLUGIN.KEY, and settings of the rebalancer as rebalancer.KEY.
         progress: Called with the elapsed share of the virtual time.
         regret: Objective of the strategy "optimal", which then evaluates each plan. This does not affect the run.
         follow: As in `play_scenario`.
@@ -156,7 +159,7 @@ def run_scenario(
 
     Raises:
         InvalidSpec: The file is not a valid scenario, or one of its events is impossible.
-        PluginError: The strategy is unknown or has returned an invalid result.
+        PluginError: The strategy or a plugin is unknown or has returned an invalid result.
         InvariantViolation: The cluster broke an invariant.
     """
     path, log = to_path(path, "path"), None if log is None else to_path(log, "log")
@@ -165,7 +168,13 @@ def run_scenario(
             raise api.InvalidSpec(f"{name} is {callback!r}, wanted: a function")
     scenario = load_scenario(path)
     chosen = to_strategy(strategy or scenario.strategies[0])
-    host = load_simulation_host(chosen, (), parameters, regret=regret, catalog=catalog)
+    specs, offers = name_plugins(plugins)
+    if offers:
+        catalog = with_offers(load_installed() if catalog is None else catalog, Catalog(plugins=offers))
+    host = load_simulation_host(chosen, specs, parameters, regret=regret, catalog=catalog)
+    for hook in (*host.hooks.powers, *host.hooks.speeds):
+        why = "switches machines or sets the speed of jobs, which a scenario does not simulate; use run_workload"
+        raise api.InvalidSpec(f"{path}: the plugin {hook.plugin} {why}")
     settings = find_settings(parameters or {}, host)
     result = play_scenario(scenario, host, str(path), seed, log, progress=progress, follow=follow, settings=settings)
     return replace(result, regret=Regret.of(regret, host.evaluator.proofs)) if regret else result
@@ -283,6 +292,8 @@ class _ScenarioRunner:
         self._requests: deque[tuple[str, Callable[[], None]]] = deque()
         self.cluster.subscribe(self._committed)
         self.clients = self._load()
+        if scenario.has_usage:
+            ScenarioUsage(scenario, self.cluster).start_sampling()
 
     def play(self, progress: Callable[[float], None] | None) -> None:
         cluster, scenario = self.cluster, self.scenario
@@ -295,6 +306,8 @@ class _ScenarioRunner:
         )
         end = parse_duration(scenario.until)
         for event in scenario.events:
+            if event.usage is not None:
+                continue  # `ScenarioUsage` has its time.
             for at, action in self._occurrences(event):
                 cluster.events.schedule_at(api.after(cluster.events.start, at), action)
         steps = 100

@@ -54,6 +54,12 @@ def run_arguments(parser: Parser) -> None:
     parser.switch("--regret", "compare each plan with the best possible one, which OR-Tools computes")
     parser.value("--objective", "NAME", "with --regret: spread, pack or load (default spread)")
     parser.value("--log", "FILE", "write the decision log to this file, one JSON object a line")
+    parser.switch("--placement", "also print the tasks of each service on each node at the end, as --scenario does")
+    parser.many(
+        "--explain",
+        "SERVICE[.SLOT]",
+        "explain why these tasks have their nodes at the end, with the score of each node; may be repeated",
+    )
     add_page(parser)
     add_export(parser)
     parser.add_argument(
@@ -79,13 +85,20 @@ def place_arguments(parser: Parser) -> None:
       swarmlab sim place --kube --strategy kube --strategy binpack
     """
     parser.many("--strategy", "NAME|FILE:CLASS", "strategy to try; may be repeated (default spread)")
+    parser.many("--plugin", "NAME|FILE", "plugin to load with each strategy; may be repeated")
+    parser.many(
+        "--set", "KEY=VALUE", "parameter of each strategy, PLUGIN.KEY=VALUE, or rebalancer.KEY=VALUE; may be repeated"
+    )
     parser.value("--queue", "NAME|FILE", "queue that starts the jobs; only those without an end are counted")
     parser.many("--service", "NAME", "count only the tasks of this service; may be repeated")
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
+    parser.value("--horizon", "DURATION", "end at this virtual time, so that moves can follow (default: the end)", span)
     add_results(parser)
     add_kube(parser, "instead of a WORKLOAD, read")
-    parser.argument("workload", "WORKLOAD", "inventory, trace or generator: see docs/laboratory/workloads.md", "?")
+    parser.argument(
+        "workload", "WORKLOAD", "scenario, inventory, trace or generator: see docs/laboratory/workloads.md", "?"
+    )
     parser.checks.append(_has_one_workload)
 
 

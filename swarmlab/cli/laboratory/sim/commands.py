@@ -8,16 +8,20 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
+from swarmlab.cli.laboratory.sim.end_state import EXPLAINED_NODES, EndState, print_explanations, print_placement
 from swarmlab.cli.laboratory.sim.export import MetricsExport
-from swarmlab.cli.output.formats import output_file, print_line, progress_bar, report_failures, show, show_data
+from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags, limits_of
 from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
+    from swarmlab.control_plane.virtual.simulation import CommittingCluster
+    from swarmlab.laboratory.experiment.players.player import RunObserver
     from swarmlab.laboratory.experiment.runs import Run, RunResult
     from swarmlab.sim import Regret, ScenarioResult
 
@@ -32,13 +36,13 @@ def run(options: argparse.Namespace) -> int:
     runs = _runs(options)
     check_move_settings(runs[0])
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
-    start = time.monotonic()
+    start, end_state = time.monotonic(), EndState()
     with ExitStack() as stack:
         if directory is not None:
             from swarmlab.edges.scratch import scratch_directory  # A slow import.
 
             log = stack.enter_context(scratch_directory()) / DECISIONS
-        results, summaries = _simulate(runs, log, export, options)
+        results, summaries = _simulate(runs, log, export, end_state, options)
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
         if directory is not None:
@@ -47,10 +51,11 @@ def run(options: argparse.Namespace) -> int:
         from swarmlab.laboratory.reports.run_scenes import scenario_scene
 
         return show_page(scenario_scene(results), options)
+    explanations = end_state.explanations
     if summaries:
-        _show_summary(summaries[0], time.monotonic() - start, options.output)
+        _show_summary(summaries[0], explanations, time.monotonic() - start, options.output)
     else:
-        _show(results[0], options.output)
+        _show(results[0], end_state.count_tasks() if options.placement else None, explanations, options.output)
     if export is not None:
         export.print_link()
     if summaries:
@@ -76,6 +81,9 @@ def _check_flags(options: argparse.Namespace) -> None:
         raise UsageError("--scenario and --workload cannot be combined", "swarmlab sim run")
     if options.log and options.results:
         raise UsageError("--log and --output cannot be combined: --output includes the log", "swarmlab sim run")
+    if (options.placement or options.explain) and wants_page(options):
+        flag = "--placement" if options.placement else "--explain"
+        raise UsageError(f"{flag} prints text, and cannot be combined with --page or --html", "swarmlab sim run")
     if options.scenario is not None:
         for flag in ("cluster", "queue", "checkpoint", "horizon"):
             if getattr(options, flag):
@@ -147,33 +155,58 @@ def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) ->
 
 
 def _simulate(
-    runs: Sequence["Run"], log: Path | None, export: MetricsExport | None, options: argparse.Namespace
+    runs: Sequence["Run"],
+    log: Path | None,
+    export: MetricsExport | None,
+    end_state: EndState,
+    options: argparse.Namespace,
 ) -> tuple[list["RunResult"], list["ScenarioResult"]]:
-    """Return the result of each run, and with --scenario its summary. The first one writes the `log`."""
+    """Return the result of each run, and with --scenario its summary. `log` and `end_state` are of the first one."""
     from swarmlab.laboratory.experiment.runs import Interrupted
-    from swarmlab.laboratory.experiment.simulate import open_host, simulate, simulate_scenario
+    from swarmlab.laboratory.experiment.simulate import open_host, simulate_scenario, simulate_with_host
 
     results, summaries = [], []
     for place, run in enumerate(runs):
-        observer = export.arms[place].follow if export else None
+        observers: list[RunObserver] = [export.arms[place].follow] if export else []
+        if place == 0 and (options.placement or options.explain):
+            observers.append(end_state.follow)
+        observer = _join_observers(observers)
         title = f"{run.queue or run.strategy} on {run.workload}"[:40]
-        with progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress:
+        with (
+            progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress,
+            open_host(run) as host,
+        ):
+            host.explained_nodes = EXPLAINED_NODES if options.explain else 0
             if options.scenario:
-                with open_host(run) as host:
-                    result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True)
+                result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True)
                 summaries.append(summary)
             else:
                 try:
-                    result = simulate(run, log=log, progress=progress, watch=observer)
+                    result = simulate_with_host(run, host, log=log, progress=progress, watch=observer)
                 except Interrupted as error:
                     result = error.outcome
+            if place == 0 and options.explain:
+                end_state.explain(options.explain)  # This calls plugins, whose process ends with the host.
         results.append(result)
         log = None
     return results, summaries
 
 
-def _show_summary(result: "ScenarioResult", real_seconds: float, output: str) -> None:
-    if not show_data([result.scenario], result, output):
+def _join_observers(observers: Sequence["RunObserver"]) -> "RunObserver | None":
+    """Return one observer that calls them all; None if there are none, since a run without any may be faster."""
+
+    def follow(cluster: "CommittingCluster", end: api.Duration) -> None:
+        for observer in observers:
+            observer(cluster, end)
+
+    return follow if observers else None
+
+
+def _show_summary(
+    result: "ScenarioResult", explanations: Mapping[str, api.Explanation], real_seconds: float, output: str
+) -> None:
+    document = {**plain(result), "explanations": explanations} if explanations else result
+    if not show_data([result.scenario], document, output):
         for name, value in (
             ("scenario", result.scenario),
             ("strategy", result.strategy),
@@ -189,12 +222,10 @@ def _show_summary(result: "ScenarioResult", real_seconds: float, output: str) ->
             ("log", result.log_sha256),
         ):
             print(f"{name + ':':<14} {value}")
-        for service, nodes in sorted(result.tasks.items()):
-            print(f"{service + ':':<14} " + " ".join(f"{node}={number}" for node, number in sorted(nodes.items())))
-            if service in result.pending:
-                print(f"{'':<14} {result.pending[service]}")
+        print_placement(result.tasks, result.pending)
         if result.regret is not None:
             _show_regret(result.regret)
+        print_explanations(explanations, output)
 
 
 def _objective(options: argparse.Namespace) -> str:
@@ -218,7 +249,12 @@ def format_figure(value: float) -> str:
     return f"{value:,.0f}" if value == round(value) or abs(value) >= 10_000 else f"{value:.4g}"
 
 
-def _show(outcome: "RunResult", output: str) -> None:
+def _show(
+    outcome: "RunResult",
+    placed: Mapping[str, Mapping[str, int]] | None,
+    explanations: Mapping[str, api.Explanation],
+    output: str,
+) -> None:
     from swarmlab.laboratory.experiment.measures import better_direction
     from swarmlab.laboratory.experiment.recorded_waits import recorded_metrics
 
@@ -232,6 +268,8 @@ def _show(outcome: "RunResult", output: str) -> None:
         "notes": outcome.notes,
         "held_back": outcome.held_back,
         "done": outcome.done,
+        **({} if placed is None else {"tasks": placed}),
+        **({"explanations": explanations} if explanations else {}),
     }
     if show_data(metrics, document, output):
         return
@@ -249,3 +287,7 @@ def _show(outcome: "RunResult", output: str) -> None:
     for note in outcome.held_back.to_notes():
         print_line(f"held back: {note}")
     print(f"log: {outcome.log_sha256}")
+    if placed is not None:
+        print("" if placed else "\nThe run ends without tasks; --horizon sets an earlier end")
+        print_placement(placed)
+    print_explanations(explanations, output)

@@ -128,7 +128,7 @@ class MetricsExport:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
         from swarmlab.framework.metrics.arm_sample import arm_labels
-        from swarmlab.laboratory.experiment.measures import ADVISORY, purpose_metrics
+        from swarmlab.laboratory.experiment.measures import ADVISORY, OVERLOAD
         from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_name, with_series
 
         options, name = self._options, self._labels.get("run", self._run)
@@ -141,7 +141,7 @@ class MetricsExport:
         run = RunSeries(name, self._labels)
         for position, (arm, own) in enumerate(zip(self.arms, samples, strict=True)):
             run.add_writer(arm.scraped, arm=arm.name, cluster=f"{name} {arm.name}")
-            names = purpose_metrics(result.metrics, result.directions) if result else []
+            names = [one for one in result.metrics if one in OVERLOAD or result.directions.get(one)] if result else []
             shown = with_series(own, result, ["packing", *names]) if result else own
             run.add_arm(arm_labels(name, arm.name), position, shown, result)
             if result is not None:

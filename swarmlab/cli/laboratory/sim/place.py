@@ -3,22 +3,23 @@
 import argparse
 from collections import Counter
 from collections.abc import Collection, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.laboratory.sim.end_state import EndState
 from swarmlab.cli.output.formats import print_line, progress_bar, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.formats.notation.errors import suggest_names
+from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.traces.trace import Trace
 
 #: Column of the placement that the source reports.
 NOW = "now"
-#: Row of the tasks that found no node.
-PENDING = "(pending)"
 
 
 class NodePlacement(api.Value, frozen=True, kw_only=True):
@@ -31,21 +32,26 @@ class NodePlacement(api.Value, frozen=True, kw_only=True):
 
 def place(options: argparse.Namespace) -> int:
     """Simulate the workload with each strategy, and show the tasks on each node."""
-    from swarmlab.laboratory.traces.sources import open_trace
+    from swarmlab.laboratory.traces.sources import is_scenario, open_trace
 
     live = None
     if options.kube is not None:
         from swarmlab.cli.laboratory.sim.live_inventory import read_live_cluster
 
         options.workload, live = read_live_cluster(options.kube)
-    trace = open_trace(options.workload, options.seed or 0, cluster=options.cluster or "") if live is None else live
-    services = {kind.name for kind in trace.kinds}
+    if live is None and is_scenario(options.workload):
+        from swarmlab.sim import load_scenario
+
+        services, running = load_scenario(Path(options.workload)).service_names, None
+    else:
+        trace = open_trace(options.workload, options.seed or 0, cluster=options.cluster or "") if live is None else live
+        services, running = {kind.name for kind in trace.kinds}, trace.about.get("running")
     for name in options.service:
         if name not in services:
             raise api.NotFound(f"{options.workload} has no service {name!r}{suggest_names(name, sorted(services))}")
     found: dict[str, Counter[str]] = {}
-    if "running" in trace.about and not options.cluster:
-        found[NOW] = _sum_services(trace.about["running"], options.service)
+    if running is not None and not options.cluster:
+        found[NOW] = _sum_services(running, options.service)
     notes: dict[str, None] = {}
     for strategy in dict.fromkeys(options.strategy or ("spread",)):
         placed, remarks = _simulate(options, strategy, live)
@@ -75,19 +81,21 @@ def _sum_services(placed: Mapping[str, Mapping[str, int]], services: Collection[
 
 def _simulate(
     options: argparse.Namespace, strategy: str, live: "Trace | None"
-) -> tuple[dict[str, Counter[str]], tuple[str, ...]]:
+) -> tuple[dict[str, dict[str, int]], tuple[str, ...]]:
     """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
     from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.laboratory.experiment.simulate import simulate
+    from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
 
-    clusters = []
-    run = call_with_flags(Run, options, strategy=strategy, metrics=("placed",))
+    run = call_with_flags(
+        Run,
+        options,
+        strategy=strategy,
+        plugins=tuple(options.plugin),
+        parameters=labels("--set", options.set),
+        metrics=("placed",),
+    )
+    check_move_settings(run)
+    end_state = EndState()
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
-        result = simulate(run, trace=live, progress=progress, watch=lambda cluster, _: clusters.append(cluster))
-    view = clusters[0].view
-    placed: dict[str, Counter[str]] = {}
-    for task in view.tasks():
-        node = view.node(task.node_id) if task.node_id else None
-        name = node.description.hostname if node is not None and node.description is not None else PENDING
-        placed.setdefault(task.service_annotations.name, Counter())[name] += 1
-    return placed, tuple(result.notes)
+        result = simulate(run, trace=live, progress=progress, watch=end_state.follow)
+    return end_state.count_tasks(), tuple(result.notes)

@@ -1,0 +1,62 @@
+"""Measures overload in a scenario with usage, by the same rules as `usage_meter` does in a trace."""
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.api.quantities import parse_duration
+from swarmlab.laboratory.experiment.usage_meter import to_fractions, to_metrics
+from swarmlab.plugin import Floats
+from swarmlab.sim import Scenario, SimCluster
+from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
+
+#: Place of the node of a replica that does not run.
+_NOWHERE = 0
+
+
+class ScenarioMeter:
+    """Measures a cluster that has not begun to run."""
+
+    def __init__(self, scenario: Scenario, cluster: SimCluster, warmup: api.Duration) -> None:
+        self._cluster, self._usage = cluster, ScenarioUsage(scenario, cluster)
+        #: Time until which all is measured. The warm-up is not.
+        self._elapsed = warmup
+        #: Numerators and denominators of the metrics: the present ones, and their integrals.
+        self._rates = self._compute_rates()
+        self._totals = np.zeros_like(self._rates)
+        cluster.subscribe(lambda _: self._update())
+        for event in scenario.events:
+            # These change the load without a commit. A nanosecond later, the event has happened.
+            for number in range(event.occurrences if event.usage or event.stop or event.flap else 0):
+                at = parse_duration(event.at) + number * parse_duration(event.every) + 1
+                cluster.call_at(api.after(cluster.events.start, api.Duration(at)), self._update)
+
+    def read_metrics(self) -> dict[str, float]:
+        """Return the metrics from the end of the warm-up until now."""
+        self._update()
+        return to_metrics(self._totals)
+
+    def read_series(self) -> dict[str, float]:
+        """Return the metrics of this instant."""
+        return to_metrics(self._rates)
+
+    def _update(self) -> None:
+        if self._cluster.elapsed > self._elapsed:
+            self._totals += self._rates * ((self._cluster.elapsed - self._elapsed) / api.SECOND)
+            self._elapsed = self._cluster.elapsed
+        self._rates = self._compute_rates()
+
+    def _compute_rates(self) -> Floats:
+        workers = [worker for worker in self._cluster.workers if self._cluster.view.node(worker.node_id)]
+        places: dict[str, int] = {worker.node_id: place for place, worker in enumerate(workers, _NOWHERE + 1)}
+        capacity, load, demand = np.zeros((3, 2, len(places) + 1))
+        for worker in workers:
+            resources = worker.description.resources or api.Resources()
+            capacity[:, places[worker.node_id]] = resources.nano_cpus, resources.memory_bytes
+        for one in self._usage.list_loads():
+            place = places.get(one.node, _NOWHERE)
+            load[:, place] += one.nano_cpus, one.memory_bytes
+            if one.is_demand:
+                demand[:, place] += one.nano_cpus, one.memory_bytes
+        excess = np.maximum(load - capacity, 0)
+        overloaded = int(np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0)))
+        return to_fractions(overloaded, len(places), demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
