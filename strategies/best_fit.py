@@ -66,6 +66,7 @@ class BestFit(Strategy):
     """
 
     name = "best-fit"
+    aim = "packing:higher"
     is_stateless = True
     is_node_local = True
 

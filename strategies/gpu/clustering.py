@@ -36,6 +36,7 @@ class GpuClustering(Strategy):
     """
 
     name = "gpu-clustering"
+    aim = "fragmentation_gpu:lower"
     is_stateless = True
     is_node_local = True
 

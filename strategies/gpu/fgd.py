@@ -94,6 +94,7 @@ class Fgd(TypicalTaskStrategy):
     """
 
     name = "fgd"
+    aim = "fragmentation_gpu:lower"
     is_stateless = True
 
     def __init__(self, family: str = "gpu", typical: str = "", steps: int = 100) -> None:

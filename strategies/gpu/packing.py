@@ -23,6 +23,7 @@ class GpuPacking(Strategy):
     """
 
     name = "gpu-packing"
+    aim = "packing:higher"
     is_stateless = True
     is_node_local = True
 

@@ -28,8 +28,8 @@ from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_on
 from swarmlab.plugin.views import ClusterView
 
 #: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.
-API: tuple[int, int] = (1, 2)
-#: Allowed values of `Strategy.aim`.
+API: tuple[int, int] = (1, 3)
+#: Values of `Strategy.aim` that name no metric.
 AIMS = ("", "none", "spread", "pack")
 
 
@@ -50,7 +50,8 @@ class Strategy(RenamedMembers):
     #: Name by which users select the strategy: lower case letters, digits, "-", "_" and ".".
     name: ClassVar[str] = ""
     #: Aim: "spread", "pack", "none" if any placement suits it, or empty if unspecified. A strategy that moves tasks is
-    #: not used with one that places them with the opposite aim: each would undo the other's decisions.
+    #: not used with one that places them with the opposite aim: each would undo the other's decisions. `ab`
+    #: judges a candidate by its aim. Since plugin API 1.3 it can be a metric, such as "fragmentation_gpu:lower".
     aim: str = ""
     #: Version of the API that the strategy is written for.
     api: ClassVar[tuple[int, int]] = API

@@ -3,9 +3,11 @@
 Two arms run the same strategy and workload with different random choices. Each comparison uses a random sample of these
 pairs and assigns the two runs of a pair to the arms at random. For the detection rate, one metric of the candidate is
 made worse. A light workload, on which two queues seldom differ, shows how often a real loss passes as "same".
+Two movers, one useful and one harmful, show how often the price of moves leads to the wrong verdict.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 from random import Random
 from statistics import fmean
 
@@ -13,12 +15,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.component import derived_rng
-from swarmlab.laboratory.ab.comparison import BETTER, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.metric_changes import BETTER, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan
 from swarmlab.laboratory.experiment.backends import Backend, JobResult, RunJob
 from swarmlab.laboratory.experiment.measures import measure_of
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
-from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 
 Pair = tuple[RunResult, RunResult]
 #: At four seeds in five, `fcfs` and `easy` give the same waits here. Over all seeds, those of `fcfs` are three times as
@@ -29,6 +31,20 @@ LIGHT = Run(
     strategy="spread",
     queue="easy",
 )
+#: Some nodes are overloaded at times, at some seeds more than at others.
+UNEVEN = Run(
+    cluster="5x6cpu/16GiB",
+    workload="services:count=6,replicas=4,cpu=0.5 | usage:cpu=uniform:0.5:4,span=1h",
+    strategy="spread",
+    limits=CandidateLimits(in_process=True),
+)
+#: {effect on the overload of `UNEVEN`: plugin}
+MOVERS = {
+    effect: f"{Path(__file__).with_name('known_movers.py')}:{name}"
+    for effect, name in (("gain", "Relieve"), ("loss", "Crowd"))
+}
+#: Metrics that are made worse, as far as their values allow it.
+_WORSENED = ("pending_seconds_p99", "allocation", "fragmentation", "imbalance", "restarts", "moves", "unplaced")
 _ARMS = Arm(name="baseline", strategy=""), Arm(name="candidate", strategy="")
 
 
@@ -45,7 +61,7 @@ class Calibration(api.Value, frozen=True, kw_only=True):
     #: Share by which a metric was made worse, and number of comparisons per metric.
     change: float
     trials: int
-    #: {judged metric: share of comparisons that found the change}, if the change exceeds the metric's floor.
+    #: {metric: share of comparisons that found the change}, if the change exceeds the metric's floor.
     found: Mapping[str, float]
     #: Mean number of seeds until these verdicts.
     seeds_taken: float
@@ -63,6 +79,21 @@ class LossCalibration(api.Value, frozen=True, kw_only=True):
     #: Numbers of comparisons with intervals of judged metrics, and of those in which all cover the true change.
     with_intervals: int
     covered: int
+
+
+class MoverCalibration(api.Value, frozen=True, kw_only=True):
+    """Results of comparisons with a candidate that moves tasks."""
+
+    workload: str
+    #: Number of seeds that were run. Their means count as the truth.
+    pairs: int
+    #: Mean number of moves, and the relative change of `overloaded_time`.
+    moves: float
+    overload_change: float
+    #: Shares of the comparisons with this verdict.
+    better: float
+    same: float
+    worse: float
 
 
 class _RecordedBackend(Backend[RunResult]):
@@ -89,13 +120,15 @@ def run_pairs(
     count: int,
     progress: Callable[[float], None] | None = None,
     queue: str = "",
+    plugin: str = "",
 ) -> list[Pair]:
-    """Run each of `count` seeds twice, with different random choices; the second time with `queue` if given.
+    """Run each of `count` seeds twice: the second time with `plugin`, or else with other random choices and `queue`.
 
     Raises:
         InvalidSpec: A run failed.
     """
-    arms = {"0": setting, "1": replace(setting, luck=1, queue=queue or setting.queue)}
+    other = replace(setting, plugins=(plugin,)) if plugin else replace(setting, luck=1, queue=queue or setting.queue)
+    arms = {"0": setting, "1": other}
     runs = PairedRuns[RunResult](arms, lambda arm, seed: RunJob(arm=arm, run=replace(arms[arm], seed=seed)))
     for done, (job, result) in enumerate(runs.run(range(1, count + 1), backend), 1):
         if isinstance(result, FailedRun):
@@ -115,7 +148,7 @@ def calibrate(pairs: Sequence[Pair], *, seeds: int, comparisons: int, change: fl
     for metric in pairs[0][0].metrics:
         measure = measure_of(metric)
         mean = sum(one.metrics[metric] for one, _ in pairs) / len(pairs)
-        if measure is None or not measure.counts or change * abs(mean) <= measure.floor:
+        if measure is None or not metric.startswith(_WORSENED) or change * abs(mean) <= measure.floor:
             continue
         factor = 1 + change if measure.better == "lower" else 1 - change
         hits = 0
@@ -160,6 +193,22 @@ def calibrate_loss(pairs: Sequence[Pair], *, seeds: int, comparisons: int) -> Lo
         worse=verdicts.count(WORSE) / comparisons,
         with_intervals=len(covered),
         covered=sum(covered),
+    )
+
+
+def calibrate_mover(pairs: Sequence[Pair], *, seeds: int, comparisons: int) -> MoverCalibration:
+    """Run comparisons of random pairs, whose second runs move tasks."""
+    plan, rng = TrialPlan(arms=_ARMS, setting=pairs[0][0].run, seeds=seeds), derived_rng(0, "calibration")
+    verdicts = [Trial(plan).run(_RecordedBackend(rng.choices(pairs, k=seeds))).verdict for _ in range(comparisons)]
+    old, new = (fmean(run.metrics["overloaded_time"] for run in arm) for arm in zip(*pairs, strict=True))
+    return MoverCalibration(
+        workload=plan.setting.workload,
+        pairs=len(pairs),
+        moves=fmean(run.metrics["moves"] for _, run in pairs),
+        overload_change=new / old - 1 if old else 0.0,
+        better=verdicts.count(BETTER) / comparisons,
+        same=verdicts.count(SAME) / comparisons,
+        worse=verdicts.count(WORSE) / comparisons,
     )
 
 

@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
-from swarmlab.laboratory.ab.comparison import SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices, metric_info
 from swarmlab.laboratory.experiment.runs import JobClassResult, RunResult

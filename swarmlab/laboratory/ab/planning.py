@@ -8,10 +8,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
-from swarmlab.laboratory.ab.comparison import (
-    ComparisonRules,
-    parse_gate,
-)
+from swarmlab.laboratory.ab.aims import ArmAims
+from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
@@ -19,9 +18,11 @@ from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, Arm, 
 from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.sources import as_pool, is_recorded, open_machines, window_length
-from swarmlab.plugin import Catalog
-from swarmlab.plugin.hosting.hook_implementations import is_site_model
+from swarmlab.plugin import Catalog, Host, Strategy
+from swarmlab.plugin.hosting.hook_implementations import hooks_of, is_site_model
 from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.registry import MOVER
+from swarmlab.plugin.hosting.validation import read_aim
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"
@@ -33,15 +34,20 @@ MOVE_WORKLOAD = (
 )
 #: It leaves time for the moves after the last return.
 MOVE_HORIZON = api.Duration(4 * api.HOUR)
+#: Default cluster and workload for strategies that plan batches: services that arrive together, and just fit.
+BATCH_CLUSTER = "6x8cpu/32GiB"
+BATCH_WORKLOAD = "services:count=12,replicas=choice:1:2:3,cpu=choice:0.5:1:2:4,memory=choice:2GiB:4GiB:16GiB"
 SEEDS = 30
 MEAN_WAIT = "wait_seconds_mean"
+#: Hooks that change no placement, and no job.
+_NOT_PLACING = frozenset({"swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
 
 
 class ArmTraits(NamedTuple):
     """What the strategy and the queue of an arm declare."""
 
     is_site_model: bool
-    #: None for another version of the code.
+    #: That of the strategy which places tasks; None for another version of the code.
     aim: str | None = None
     moves_tasks: bool = False
     #: Settings of the rebalancer.
@@ -50,6 +56,11 @@ class ArmTraits(NamedTuple):
     moving_plugins: tuple[str, ...] = ()
     #: {plugin with the hook `swarmlab_measure`: the options that were set}
     measures: Mapping[str, Mapping[str, str]] = {}
+    aims: ArmAims = ArmAims()
+    #: Whether its strategy searches for a plan of all waiting tasks.
+    plans_batches: bool = False
+    #: Equal in arms that can differ only by their moves; empty for another version of the code.
+    placing: tuple[object, ...] = ()
 
 
 class ConflictingSettings(api.InvalidSpec):
@@ -72,39 +83,26 @@ class TrialRequest(api.Value, frozen=True, kw_only=True):
 
 def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[ArmTraits]) -> TrialPlan:
     """Return the plan for the result of `prepare_arms`. Raises InvalidSpec."""
-    workload, cluster = request.setting.workload, request.setting.cluster
-    horizon, metrics = request.setting.horizon, list(request.metrics)
-    # The aim of another version of the code is unknown; then that of the first candidate counts.
-    aim = next((own.aim for own in traits if own.aim is not None), None)
-    if not workload:
-        if cluster:
-            raise ConflictingSettings("--cluster needs --workload")
-        cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
-        is_about_moves = any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits)
-        if workload == WORKLOAD and is_about_moves:
-            cluster, workload, horizon = "", MOVE_WORKLOAD, horizon or MOVE_HORIZON
-            # The usual metrics include restarts, which here depend on the nodes that happen to fail.
-            metrics = metrics or ["packing" if aim == "pack" else "imbalance_cpu", "pending_p99"]
-    elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
-        workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
+    setting = request.setting
+    if not setting.workload:
+        setting = _with_default_workload(setting, arms, traits)
+    elif not setting.cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
+        # Also for an arm without a queue, so that all have the same machines.
+        setting = replace(setting, workload=as_pool(setting.workload))
+    workload, cluster = setting.workload, setting.cluster
     _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
-    # Another queue could shorten the first waits by preempting jobs. A plugin may slow jobs down, or have a measure.
-    if all(arm.is_site_model and not arm.plugins for arm in arms):
-        metrics = metrics or [MEAN_WAIT]
     if request.windows and not is_recorded(workload):
         raise ConflictingSettings("--windows needs a --workload with recorded tasks; for others, use --seeds")
     rules = ComparisonRules(
-        measures=parse_measures(metrics, has_own=any(own.measures for own in traits)),
+        measures=parse_measures(request.metrics, has_own=any(own.measures for own in traits)),
         gates=tuple(parse_gate(text) for text in request.gates),
         floor=0.01 if request.floor is None else request.floor,
         confidence=request.confidence or 0.95,
-        aim="pack" if aim == "pack" else "spread",
+        aim=_choose_usual_aim(arms, traits),
     )
     return TrialPlan(
         arms=arms,
-        setting=replace(
-            request.setting, cluster=cluster, workload=workload, horizon=horizon, measures=_common_measures(traits)
-        ),
+        setting=replace(setting, measures=_common_measures(traits)),
         seeds=request.windows or request.seeds or SEEDS,
         first_seed=1 if request.first_seed is None else request.first_seed,
         rules=rules,
@@ -113,7 +111,35 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         window=window_length(workload, request.windows, cluster) if request.windows else api.Duration(0),
         same_tasks=not request.windows and is_recorded(workload),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
+        aims={arm.name: own.aims for arm, own in zip(arms, traits, strict=True)},
+        placing_alike=tuple(
+            arm.name
+            for arm, own in zip(arms[1:], traits[1:], strict=True)
+            if own.placing and own.placing == traits[0].placing
+        ),
     )
+
+
+def _with_default_workload(setting: Run, arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> Run:
+    """Return the setting with a workload on which the arms can show what they do."""
+    if setting.cluster:
+        raise ConflictingSettings("--cluster needs --workload")
+    if any(arm.queue for arm in arms):
+        return replace(setting, cluster=JOB_CLUSTER, workload=JOB_WORKLOAD)
+    if any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits):
+        return replace(setting, workload=MOVE_WORKLOAD, horizon=setting.horizon or MOVE_HORIZON)
+    if any(own.plans_batches for own in traits):
+        return replace(setting, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
+    return replace(setting, cluster=CLUSTER, workload=WORKLOAD)
+
+
+def _choose_usual_aim(arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> str:
+    """Return `ComparisonRules.aim`."""
+    # Another queue could shorten the first waits by preempting jobs, and a plugin may slow jobs down.
+    if all(arm.is_site_model and not arm.plugins for arm in arms):
+        return f"{MEAN_WAIT}:lower"
+    # The aim of another version of the code is unknown; then that of the first candidate counts.
+    return "pack" if next((own.aim for own in traits if own.aim is not None), None) == "pack" else "spread"
 
 
 def _common_measures(traits: Sequence[ArmTraits]) -> dict[str, Mapping[str, str]]:
@@ -193,5 +219,33 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
             }
             for name in (one.plugin for one in host.hooks.measures)
         }
-        moves_tasks, plugins = can_move(host, settings), host.registry.moving_plugins
-        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, moves_tasks, settings, plugins, measures)
+        return ArmTraits(
+            is_site_model=host.hooks.has_site_model,
+            aim=host.strategy.aim,
+            moves_tasks=can_move(host, settings),
+            settings=settings,
+            moving_plugins=host.registry.moving_plugins,
+            measures=measures,
+            aims=_read_aims(host),
+            plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
+            placing=_describe_placing(arm, host),
+        )
+
+
+def _read_aims(host: Host) -> ArmAims:
+    strategies = filter(None, (host.registry.rebalance_strategy, host.strategy))
+    return ArmAims(
+        plugins={name: aim for name, plugin in host.hooks.plugins.items() if (aim := read_aim(plugin))},
+        strategies={one.name: one.aim for one in strategies if one.aim not in ("", "none")},
+        measuring=tuple(one.plugin for one in host.hooks.measures),
+    )
+
+
+def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:
+    """Return all that an arm has beside its moves and its measures."""
+    sources = host.registry.sources.plugins
+    plugins = [sources.get(name, name) for name, one in host.hooks.plugins.items() if {*hooks_of(one)} - _NOT_PLACING]
+    parameters = {key: value for key, value in arm.parameters.items() if not key.startswith(SETTING_PREFIX)}
+    # `rebalance` places as `spread` does.
+    strategy = "spread" if arm.strategy == MOVER else arm.strategy
+    return strategy, parameters, plugins, arm.queue, arm.cluster

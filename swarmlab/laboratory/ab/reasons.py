@@ -8,8 +8,10 @@ from itertools import repeat
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, natural_sort_key
-from swarmlab.laboratory.ab.comparison import BETTER, WORSE, Comparison
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.experiment.measures import OVERLOAD
 from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
 from swarmlab.laboratory.experiment.runs import Arm, RunReasons, RunResult, WaitCause
 
@@ -20,7 +22,6 @@ _TOLERANCE_SECONDS = 1.0
 _LONGER = 1.05
 #: Most nodes or services that a sentence names together.
 _NAMED = 3
-_OVERLOAD_METRICS = ("overloaded_time", "unserved_cpu", "unserved_memory")
 _NODE_COUNT = re.compile(r"\d+ nodes?")
 
 
@@ -160,7 +161,7 @@ def describe_overload(
     comparison: Comparison, pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence[str]
 ) -> str:
     """Return the loser's highest overload, if overload decides. `pairs` and `names` have the baseline first."""
-    verdicts = {effect.verdict for effect in comparison.judged if effect.metric in _OVERLOAD_METRICS}
+    verdicts = {effect.verdict for effect in comparison.judged if effect.metric in OVERLOAD}
     if comparison.verdict not in verdicts & {BETTER, WORSE}:
         return ""
     side = int(comparison.verdict == WORSE)

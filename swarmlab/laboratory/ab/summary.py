@@ -1,12 +1,19 @@
-"""The sentence that states the verdict of a comparison, with its reason and its caveats."""
+"""The sentences that state the verdict of a comparison, with its reason, its price, its aim and its caveats."""
 
 from collections.abc import Sequence
 
-from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.ab.aims import GENERAL_AIMS
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
+from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_family, metric_info
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2
+#: From this relative change on, a gain outside the verdict may be what the author has meant.
+_GREAT_CHANGE = 0.2
+#: Of such gains, these are suggested first: the others often follow from them.
+_PREFERRED = ("node_hours", "packing", "nodes_used", "imbalance_cpu", "imbalance_memory", "imbalance_tasks")
 
 
 def verdict_sentence(
@@ -21,19 +28,66 @@ def verdict_sentence(
     more = "windows or a longer trace" if has_windows else "seeds"
     describe = _undone_sentences if comparison.undone else _gate_sentences if comparison.gates else _metric_sentences
     first, *others = describe(comparison, f"{baseline} on this trace" if same_tasks else baseline, more)
-    sentences = [first + _describe_caveats(comparison), *others]
+    first += _describe_price(comparison, first) + _describe_caveats(comparison)
+    return " ".join([f"{'. '.join([first, *others])}.", *_loss_sentences(comparison)])
+
+
+def _describe_price(comparison: Comparison, sentence: str) -> str:
+    """Return a clause with the moves of both arms, unless they are equal or the sentence has them."""
+    moves = next((effect for effect in comparison.effects if effect.metric == "moves"), None)
+    if moves is None or not moves.difference or describe_change(moves) in sentence:
+        return ""
+    new, old = format_amount(moves.candidate), format_amount(moves.baseline)
+    return f", {'at the price of' if moves.difference > 0 else 'with'} {new} move{'s' * (new != '1')} instead of {old}"
+
+
+def describe_aim(comparison: Comparison) -> str:
+    """Return `Comparison.aim_summary`."""
+    aim = comparison.aim
+    if aim is None or aim.source == "named":
+        return ""
+    words = join_texts([_describe_wanted(name) for name in aim.names])
+    if aim.source == "assumed":
+        origin = f", as that of {join_texts(aim.owners)}" if aim.owners else ""
+        first = f"The aim is assumed to be {words}{origin}"
+        remedy = 'Name another with --metric, or in your plugin with aim = "pack" or swarmlab_measure'
+    else:
+        origin = f", as declared by {join_texts(aim.owners)}" if aim.owners else ""
+        first, remedy = f"The aim is {words}{origin}", "Name another with --metric"
+    return ". ".join([first, *aim.unusable, remedy, *_suggest_metric(comparison)]) + "."
+
+
+def _describe_wanted(aim: str) -> str:
+    if aim in GENERAL_AIMS:
+        return f"to {aim} tasks"
+    metric, _, better = aim.partition(":")
+    return f"a {better} {metric}"
+
+
+def _suggest_metric(comparison: Comparison) -> list[str]:
+    """Return a sentence with the flag that judges the largest gain outside the verdict, if there is a great one."""
+    judged = {metric_family(effect.metric) for effect in comparison.effects if effect.role}
+    gains = []
     for effect in comparison.effects:
-        if effect.metric == "moves" and effect.difference and describe_change(effect) not in " ".join(sentences):
-            subject = "For that, it" if comparison.verdict == BETTER and effect.difference > 0 else "It"
-            new, old = format_amount(effect.candidate), format_amount(effect.baseline)
-            sentences.insert(1, f"{subject} moves {new} task{'s' * (new != '1')} instead of {old}")
-    return " ".join([f"{'. '.join(sentences)}.", *_loss_sentences(comparison)])
+        if effect.role or effect.metric in ADVISORY or (metric_family(effect.metric) in judged and not effect.is_own):
+            continue
+        is_great = effect.difference and (effect.change is None or abs(effect.change) >= _GREAT_CHANGE)
+        # These have no direction, and so no verdict.
+        is_possible = not effect.better and (effect.is_own or (effect.metric == "nodes_used" and effect.difference < 0))
+        if is_great and (effect.verdict == BETTER or is_possible):
+            gains.append(effect)
+    if not gains:
+        return []
+    best = min(gains, key=lambda one: (not one.is_own, one.metric not in _PREFERRED, _order_by_change(one)))
+    name = best.metric if best.better else f"{best.metric}:{'lower' if best.difference < 0 else 'higher'}"
+    return [f"--metric {name} would judge that {describe_change(best)}"]
 
 
 def summary_lines(comparison: Comparison) -> list[str]:
-    """Return the summary with a line for the verdict, and one for each large loss and each explanation."""
+    """Return the summary with a line for the verdict, and one for each large loss, the aim and each explanation."""
     losses = _loss_sentences(comparison)
-    return [comparison.summary.removesuffix(" ".join(losses)).rstrip(), *losses, *comparison.explanations]
+    first = comparison.summary.removesuffix(" ".join(losses)).rstrip()
+    return list(filter(None, [first, *losses, comparison.aim_summary, *comparison.explanations]))
 
 
 def _loss_sentences(comparison: Comparison) -> list[str]:
@@ -70,7 +124,11 @@ def _undone_sentences(comparison: Comparison, baseline: str, more: str) -> list[
 
 def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
     name, judged = comparison.candidate, comparison.judged
+    if comparison.basis in (OPEN_GAIN, TRADE_OFF):
+        return _undecided_sentences(comparison, baseline, more)
     if comparison.verdict == SAME:
+        if comparison.cannot_differ:
+            return [f"{name} cannot differ from {baseline}: {comparison.cannot_differ}"]
         if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
             return [
                 f"{name} is not worse than {baseline}, and may be better: {join_texts(maybe)}",
@@ -90,6 +148,21 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     first = f"{_describe_verdict(comparison, baseline)}: {_describe_changes(reasons)}"
     gains = [effect for effect in judged if effect.verdict == BETTER]
     return [first, f"But {_describe_changes(gains)}"] if comparison.verdict == WORSE and gains else [first]
+
+
+def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
+    """Return the sentences for a loss or a price that a gain may outweigh."""
+    verdict, effects = _describe_verdict(comparison, baseline), comparison.judged
+    losses = _describe_changes([effect for effect in effects if effect.verdict == WORSE])
+    if comparison.basis == TRADE_OFF:
+        gains = _describe_changes([effect for effect in effects if effect.verdict == BETTER])
+        return [f"{verdict}: {gains}, but {losses}", "Choose with --metric which of them decides"]
+    hopes = [effect for effect in comparison.effects if effect.metric in comparison.open_gains]
+    seen = _describe_changes([effect for effect in hopes if effect.gain > 0])
+    gain = (
+        f"{seen}, which may be chance" if seen else f"it may be better in {join_texts([one.metric for one in hopes])}"
+    )
+    return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), f"More {more} are needed"]
 
 
 def _describe_possible_gain(effect: MetricChange) -> str:
@@ -119,9 +192,13 @@ def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[st
 def _describe_changes(effects: Sequence[MetricChange]) -> str:
     """Describe one metric of each kind, at most `_METRICS`, those with the largest relative change first."""
     kinds: dict[str, MetricChange] = {}
-    for effect in sorted(effects, key=lambda one: -abs(one.change) if one.change is not None else float("-inf")):
+    for effect in sorted(effects, key=_order_by_change):
         kinds.setdefault(effect.metric.partition("_")[0], effect)
     return join_texts([describe_change(effect) for effect in list(kinds.values())[:_METRICS]])
+
+
+def _order_by_change(effect: MetricChange) -> float:
+    return -abs(effect.change) if effect.change is not None else float("-inf")
 
 
 def describe_change(effect: MetricChange) -> str:

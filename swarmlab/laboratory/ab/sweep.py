@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.laboratory.ab.comparison import MetricChange
+from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 

@@ -8,18 +8,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.laboratory.ab.aims import ArmAims
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
-from swarmlab.laboratory.ab.comparison import (
-    BETTER,
-    INCONCLUSIVE,
-    SAME,
-    WORSE,
-    Comparison,
-    ComparisonRules,
-    compare_arms,
-)
+from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.intervals import interim_looks
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.site_replay import (
     LIMITED,
@@ -31,7 +25,8 @@ from swarmlab.laboratory.ab.site_replay import (
     to_mean_waits,
     to_metric_name,
 )
-from swarmlab.laboratory.ab.summary import describe_objection, verdict_sentence
+from swarmlab.laboratory.ab.summary import describe_aim, describe_objection, verdict_sentence
+from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
@@ -62,6 +57,10 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     same_tasks: bool = False
     #: Arms that can move running tasks.
     rebalancing_arms: tuple[str, ...] = ()
+    #: {arm: the aims that it declares}
+    aims: Mapping[str, ArmAims] = {}
+    #: Candidates that have the baseline's code and settings for all but moves.
+    placing_alike: tuple[str, ...] = ()
     #: What the commit of the baseline lacks, if it runs the current code for that reason.
     missing: str = ""
 
@@ -239,9 +238,24 @@ class Trial:
     def _is_final(self, comparison: Comparison) -> bool:
         """Return whether more seeds are of no use. An arm without any result until now will not get one.
 
-        "Same" is never final: the seeds so far may lack the rare situation in which the arms differ.
+        "Same" is final only if the arms cannot differ: the seeds so far may lack the rare situation in which they do.
+        A verdict by the price rests on such a "same".
         """
-        return comparison.verdict in (BETTER, WORSE) or not comparison.seeds or bool(self._chance(comparison.candidate))
+        if comparison.verdict in (BETTER, WORSE) and comparison.basis != BY_PRICE:
+            return True
+        if comparison.verdict == SAME and comparison.cannot_differ:
+            return True
+        return not comparison.seeds or bool(self._chance(comparison.candidate))
+
+    def _explain_equality(self, candidate: Arm, runs: RunPairs) -> str:
+        """Return why a candidate that has made the baseline's decisions must do so at every seed; or nothing."""
+        if candidate.name not in self.plan.placing_alike:
+            return ""
+        if not {self.plan.arms[0].name, candidate.name} & set(self.plan.rebalancing_arms):
+            return "both place tasks with the same code and settings, and neither moves any"
+        if all(new.reasons and not new.reasons.has_replicas for _, new in runs):
+            return "they differ only in their moves, and the workload has no services, whose replicas alone can move"
+        return ""
 
     def _chance(self, candidate: str) -> str:
         """Return how the candidate or the baseline uses chance, if all seeds run the same tasks; otherwise nothing."""
@@ -340,12 +354,16 @@ class Trial:
 
     def _compare(self, baseline: Arm, candidate: Arm, candidates: int, replay: ReplayGap | None) -> Comparison:
         pairs = self._runs.pairs(baseline.name, candidate.name)
+        runs, rules = list(pairs.values()), self.plan.rules
+        if runs:
+            rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
         comparison = compare_arms(
             candidate.label,
             [(one.metrics, other.metrics) for one, other in pairs.values()],
             seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
-            rules=replace(self.plan.rules, directions=next((run.directions for run, _ in pairs.values()), {})),
+            rules=rules,
+            aims=(self.plan.aims.get(baseline.name, ArmAims()), self.plan.aims.get(candidate.name, ArmAims())),
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
@@ -353,7 +371,8 @@ class Trial:
                 zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
             ),
         )
-        runs = list(pairs.values())
+        if comparison.identical:
+            comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
         doubts = list(self._describe_doubts(candidate, runs, is_identical=comparison.identical))
         if comparison.verdict == SAME and runs and (reasons := runs[0][1].reasons) and reasons.missing_load:
@@ -372,6 +391,7 @@ class Trial:
         return replace(
             comparison,
             candidate=candidate.name,  # Only the sentences have its title.
+            aim_summary=describe_aim(comparison),
             first_difference=self._differences.describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),
@@ -401,7 +421,7 @@ class Trial:
         ]
         if any(failure.never_ends for failure in failures):
             reason = "it leaves work undone, and preempts jobs for ever"
-            comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason)
+            comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason, basis="")
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None
         elif not comparison.identical and (chance := self._chance(candidate)):
@@ -409,7 +429,7 @@ class Trial:
             advice = " --windows N compares on N parts of the trace."
         elif failures and comparison.verdict != WORSE:
             reason = f"it failed at {len(failures)} of {len(failures) + comparison.seeds} seeds"
-            comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason)
+            comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason, basis="")
         else:
             return None
         return replace(comparison, summary=describe_objection(comparison, self._arms[baseline].label, advice))

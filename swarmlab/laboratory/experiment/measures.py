@@ -14,14 +14,10 @@ ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.
 UNITS = frozenset({"seconds", "ms", "bytes"})
-#: Metrics of the price of moves.
-MOVE_METRICS = frozenset({"moves"})
-#: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
-JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
-#: Metrics that decide it if the workload has usage.
-JUDGED_WITH_USAGE = frozenset({"overloaded_time", "unserved_cpu", "unserved_memory"})
-#: Metrics that decide it beside those, or beside the measures of plugins. Reservations are no purpose then.
-JUDGED_BESIDE_PURPOSES = frozenset({"pending_seconds_p99", "unplaced", "rejected", "unmet", "moves"})
+#: Metrics of overload, which only a workload with usage has.
+OVERLOAD = ("overloaded_time", "unserved_cpu", "unserved_memory")
+#: Metrics that are lower if more of the work runs.
+LOST_WORK = ("unplaced", "rejected", "unserved_cpu", "unserved_memory")
 #: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
 UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unserved_waiting", "unplaced", "rejected"})
 #: Their smallest relevant difference.
@@ -36,6 +32,13 @@ _PRICES_OF_SIZES = {
 _OF_HELD_NODES = frozenset(
     {"allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
 )
+#: {first word of a metric: that of others which mostly say the same}
+_FAMILIES = {
+    **dict.fromkeys(("peak", "fairness"), "imbalance"),
+    **dict.fromkeys(("waiting", "unfinished"), "pending"),
+    "nodes": "packing",
+    "disruption": "moves",
+}
 
 Direction = Literal["lower", "higher", ""]
 
@@ -49,7 +52,7 @@ class Measure(api.Value, frozen=True):
     better: str
     #: Smallest relevant difference, in the metric's unit.
     floor: float
-    #: Whether it affects the overall verdict.
+    #: Whether the user has named it.
     counts: bool = False
 
 
@@ -59,71 +62,65 @@ class MetricInfo(NamedTuple):
     better: Direction
     #: Smallest relevant difference, in the metric's unit. Metrics without one come last in reports.
     floor: float | None = None
-    #: Whether it affects the overall verdict by default.
-    counts: bool = False
     #: Description, with `{}` for the rest of the name, and the unit of the values; empty: the name.
     text: str = ""
     unit: str = ""
     factor: float = 1.0
 
 
-#: {metric, or its first word: what is known}, in the order of reports. Metrics that count are desirable under every
-#: strategy. Others depend on the goal: packing, for example, causes imbalance.
+#: {metric, or its first word: what is known}, in the order of reports.
 _METRICS: Mapping[str, MetricInfo] = {
-    "overloaded_time": MetricInfo("lower", 0.001, False, "the overloaded share of the nodes' time", " %", 100),
-    "unserved_cpu": MetricInfo("lower", 0.0002, False, "the unserved demand for CPU", " %", 100),
-    "unserved_memory": MetricInfo("lower", 0.0002, False, "the unserved demand for memory", " %", 100),
-    "pending_seconds_p99": MetricInfo("lower", 0.1, True, "the wait of a task for a node ({})", " s"),
-    "pending": MetricInfo("lower", 0.1, False, "the wait of a task for a node ({})", " s"),
-    "unfinished": MetricInfo("lower", UNDONE_FLOOR, False, "the share of unfinished jobs", " %", 100),
-    "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, False, "the unfinished share of the work", " %", 100),
-    "unserved_time": MetricInfo("lower", UNDONE_FLOOR, False, "the running time lost by late starts", " %", 100),
-    "unserved_waiting": MetricInfo("lower", UNDONE_FLOOR, False, "the demand of tasks that do not run", " %", 100),
-    "unplaced": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks without a node at the end", " %", 100),
-    "rejected": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks that fit on no machine", " %", 100),
-    "unmet": MetricInfo("lower", 0.0, True, "the number of failed expectations"),
-    "allocation": MetricInfo("higher", 0.002, True, "the reserved share of the cluster's {}", " %", 100),
-    "fragmentation": MetricInfo(
-        "lower", 0.002, True, "the share of the cluster's {} that is free but unusable", " %", 100
-    ),
-    "goal_cost": MetricInfo("lower", 0.0, True, "the cost by the goal of the plugins"),
-    "restarts": MetricInfo("lower", 0.5, True, "the number of restarted tasks"),
-    "moves": MetricInfo("lower", 0.5, True, "the number of moved tasks"),
-    "disruption": MetricInfo("lower", 0.001, False, "the number of moves and restarts for each placement"),
-    "completion_seconds_mean": MetricInfo("lower", 0.1, False, "the mean completion time of a job", " s"),
-    "completion_seconds_p99": MetricInfo("lower", 0.1, False, "the completion time of a job (99th percentile)", " s"),
+    "overloaded_time": MetricInfo("lower", 0.001, "the overloaded share of the nodes' time", " %", 100),
+    "unserved_cpu": MetricInfo("lower", 0.0002, "the unserved demand for CPU", " %", 100),
+    "unserved_memory": MetricInfo("lower", 0.0002, "the unserved demand for memory", " %", 100),
+    "pending_seconds_p99": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
+    "pending": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
+    "unfinished": MetricInfo("lower", UNDONE_FLOOR, "the share of unfinished jobs", " %", 100),
+    "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, "the unfinished share of the work", " %", 100),
+    "unserved_time": MetricInfo("lower", UNDONE_FLOOR, "the running time lost by late starts", " %", 100),
+    "unserved_waiting": MetricInfo("lower", UNDONE_FLOOR, "the demand of tasks that do not run", " %", 100),
+    "unplaced": MetricInfo("lower", UNDONE_FLOOR, "the share of tasks without a node at the end", " %", 100),
+    "rejected": MetricInfo("lower", UNDONE_FLOOR, "the share of tasks that fit on no machine", " %", 100),
+    "unmet": MetricInfo("lower", 0.0, "the number of failed expectations"),
+    "allocation": MetricInfo("higher", 0.002, "the reserved share of the cluster's {}", " %", 100),
+    "fragmentation": MetricInfo("lower", 0.002, "the share of the cluster's {} that is free but unusable", " %", 100),
+    "goal_cost": MetricInfo("lower", 0.0, "the cost by the goal of the plugins"),
+    "restarts": MetricInfo("lower", 0.5, "the number of restarted tasks"),
+    "moves": MetricInfo("lower", 0.5, "the number of moved tasks"),
+    "disruption": MetricInfo("lower", 0.001, "the number of moves and restarts for each placement"),
+    "completion_seconds_mean": MetricInfo("lower", 0.1, "the mean completion time of a job", " s"),
+    "completion_seconds_p99": MetricInfo("lower", 0.1, "the completion time of a job (99th percentile)", " s"),
     "completion": MetricInfo("lower", 0.1),
-    "preemptions": MetricInfo("lower", 0.5, False, "the number of preemptions"),
-    "resizes": MetricInfo("lower", 0.5, False, "the number of resizes"),
-    "size_efficiency": MetricInfo("higher", 0.0, False, "the efficiency of the elastic jobs", " %", 100),
+    "preemptions": MetricInfo("lower", 0.5, "the number of preemptions"),
+    "resizes": MetricInfo("lower", 0.5, "the number of resizes"),
+    "size_efficiency": MetricInfo("higher", 0.0, "the efficiency of the elastic jobs", " %", 100),
     "size_mean": MetricInfo("", text="the mean size of an elastic job"),
-    "wait_seconds_mean": MetricInfo("lower", 0.1, False, "the mean wait of a job", " s"),
-    "wait_seconds_max": MetricInfo("lower", 0.1, False, "the longest wait of a job", " s"),
+    "wait_seconds_mean": MetricInfo("lower", 0.1, "the mean wait of a job", " s"),
+    "wait_seconds_max": MetricInfo("lower", 0.1, "the longest wait of a job", " s"),
     "wait": MetricInfo("lower", 0.1),
-    "queued_seconds_mean": MetricInfo("lower", 0.1, False, "the mean time of a job in the queue", " s"),
-    "queued_seconds_max": MetricInfo("lower", 0.1, False, "the longest time of a job in the queue", " s"),
+    "queued_seconds_mean": MetricInfo("lower", 0.1, "the mean time of a job in the queue", " s"),
+    "queued_seconds_max": MetricInfo("lower", 0.1, "the longest time of a job in the queue", " s"),
     "queued": MetricInfo("lower", 0.1),
-    "slowdown_mean": MetricInfo("lower", 0.01, False, "the mean slowdown"),
-    "slowdown_user_max": MetricInfo("lower", 0.01, False, "the highest mean slowdown of a user"),
+    "slowdown_mean": MetricInfo("lower", 0.01, "the mean slowdown"),
+    "slowdown_user_max": MetricInfo("lower", 0.01, "the highest mean slowdown of a user"),
     "slowdown": MetricInfo("lower", 0.01),
-    "share_user_min": MetricInfo("higher", 0.002, False, "the smallest share of a user", " %", 100),
+    "share_user_min": MetricInfo("higher", 0.002, "the smallest share of a user", " %", 100),
     "lost": MetricInfo("lower", 0.001),
-    "node_hours": MetricInfo("lower", 0.0, False, "the time for which machines are on", " h"),
-    "node_cost": MetricInfo("lower", 0.0, False, "the cost of the machines"),
-    "off_share": MetricInfo("higher", 0.002, False, "the share of the time in which a machine is off", " %", 100),
-    "boots": MetricInfo("lower", 0.5, False, "the number of boots"),
-    "energy_kwh": MetricInfo("lower", 0.0, False, "the energy", " kWh"),
-    "power_cost": MetricInfo("lower", 0.0, False, "the cost of power"),
-    "makespan": MetricInfo("lower", 0.1, False, "the makespan", " s"),
-    "use": MetricInfo("higher", 0.002, False, "the use of the cluster's {}", " %", 100),
-    "stranded": MetricInfo(
-        "lower", 0.005, False, "the share of the free {} on nodes where no typical task fits", " %", 100
-    ),
-    "packing": MetricInfo("higher", 0.005, False, "the reserved share of the nodes in use", " %", 100),
-    "imbalance": MetricInfo("lower", 0.005, False, "the deviation of the nodes' {} from their mean", " %", 100),
-    "broken_affinity": MetricInfo("lower", 0.005, False, "the broken share of the weighted affinity", " %", 100),
-    "peak": MetricInfo("lower", 0.01, False, "the {} of the fullest node", " times the mean"),
-    "fairness": MetricInfo("higher", 0.005, False, "the fairness of the nodes' {} (1 is even)"),
+    "node_hours": MetricInfo("lower", 0.0, "the time for which machines are on", " h"),
+    "node_cost": MetricInfo("lower", 0.0, "the cost of the machines"),
+    "off_share": MetricInfo("higher", 0.002, "the share of the time in which a machine is off", " %", 100),
+    "boots": MetricInfo("lower", 0.5, "the number of boots"),
+    "energy_kwh": MetricInfo("lower", 0.0, "the energy", " kWh"),
+    "power_cost": MetricInfo("lower", 0.0, "the cost of power"),
+    "makespan": MetricInfo("lower", 0.1, "the makespan", " s"),
+    "use": MetricInfo("higher", 0.002, "the use of the cluster's {}", " %", 100),
+    "stranded": MetricInfo("lower", 0.005, "the share of the free {} on nodes where no typical task fits", " %", 100),
+    "packing": MetricInfo("higher", 0.005, "the reserved share of the nodes in use", " %", 100),
+    "imbalance": MetricInfo("lower", 0.005, "the deviation of the nodes' {} from their mean", " %", 100),
+    "headroom": MetricInfo("higher", 0.005, "the unused share of the fullest node's {}", " %", 100),
+    "broken_affinity": MetricInfo("lower", 0.005, "the broken share of the weighted affinity", " %", 100),
+    "peak": MetricInfo("lower", 0.01, "the {} of the fullest node", " times the mean"),
+    "fairness": MetricInfo("higher", 0.005, "the fairness of the nodes' {} (1 is even)"),
     "waiting": MetricInfo("lower", text="the mean number of tasks without a node"),
     "compaction": MetricInfo("lower", text="the share of the machines that the tasks need", unit=" %", factor=100),
     "inflation": MetricInfo("higher", text="the factor by which the tasks can grow in number"),
@@ -144,8 +141,14 @@ def metric_info(metric: str, *, is_own: bool = False) -> MetricInfo:
 
 
 #: {rest of a metric's name: text}
-_PARTS = {"cpu": "CPU load", "memory": "memory load", "tasks": "number of tasks"}
-_RESOURCES = {"cpu": "CPU", "memory": "memory"}
+_PARTS = {
+    "cpu": "CPU load",
+    "memory": "memory load",
+    "tasks": "number of tasks",
+    "measured_cpu": "measured CPU use",
+    "measured_memory": "measured memory use",
+}
+_RESOURCES = {"cpu": "CPU", "memory": "memory", "measured_cpu": "CPU", "measured_memory": "memory"}
 
 
 def describe_metric(metric: str, *, is_own: bool = False) -> str:
@@ -153,22 +156,16 @@ def describe_metric(metric: str, *, is_own: bool = False) -> str:
     first, _, rest = metric.partition("_")
     if first == "pending":
         part = f"{rest.rpartition('p')[2]}th percentile"
-    elif first in ("allocation", "fragmentation", "stranded", "use"):
+    elif first in ("allocation", "fragmentation", "stranded", "use", "headroom"):
         part = _RESOURCES.get(rest, rest)
     else:
         part = _PARTS.get(rest, f"{rest} load")
     return (metric_info(metric, is_own=is_own).text or metric).format(part)
 
 
-def has_jobs(metrics: Mapping[str, float]) -> bool:
+def has_jobs(metrics: Collection[str]) -> bool:
     """Return whether these are the metrics of a workload with jobs."""
     return "wait_seconds_mean" in metrics
-
-
-def purpose_metrics(metrics: Collection[str], own: Mapping[str, str]) -> list[str]:
-    """Return those metrics of a run that state its purpose: overload, and measures with a direction in `own`."""
-    has_usage = "unserved_waiting" in metrics
-    return [name for name in metrics if own.get(name) or (has_usage and name in JUDGED_WITH_USAGE)]
 
 
 def better_direction(metric: str, own: Mapping[str, str] = MappingProxyType({})) -> str:
@@ -179,15 +176,16 @@ def better_direction(metric: str, own: Mapping[str, str] = MappingProxyType({}))
     return own.get(metric, metric_info(metric).better)
 
 
+def metric_family(metric: str) -> str:
+    """Return a word that is equal for metrics which mostly say the same."""
+    first = metric.partition("_")[0]
+    return _FAMILIES.get(first, first)
+
+
 def metric_order(metric: str) -> int:
     """Return the position of a metric in reports."""
     names = [name for name, info in _METRICS.items() if info.floor is not None]
     return next((names.index(name) for name in (metric, metric.partition("_")[0]) if name in names), len(names))
-
-
-def is_bought_by_moves(metric: str, aim: str) -> bool:
-    """Return whether tasks are moved to improve this metric, under a strategy with the aim "spread" or "pack"."""
-    return metric.partition("_")[0] == ("packing" if aim == "pack" else "imbalance")
 
 
 def hidden_prices(
@@ -225,19 +223,21 @@ def find_metric(name: str, metrics: Iterable[str]) -> str:
         InvalidSpec: No metric has this name.
     """
     known = sorted(metrics)
-    if name in known:
-        return name
+    if found := expand_metric(name, known):
+        return found
     if name == "broken_affinity":
         raise api.InvalidSpec(
             "metric 'broken_affinity': an arm has no weighted terms, wanted: such terms in all arms. To judge a plugin "
             "that adds terms, give it the hook swarmlab_measure, which then measures all arms"
         )
-    without = [metric for metric in known if _without_units(metric) == name]
-    if len(without) != 1:
-        near = get_close_matches(name, known, n=3)
-        hint = api.did_you_mean(near) or "."
-        raise api.InvalidSpec(f"no run has a metric {name!r}{hint} There are: {', '.join(known)}")
-    return without[0]
+    hint = api.did_you_mean(get_close_matches(name, known, n=3)) or "."
+    raise api.InvalidSpec(f"no run has a metric {name!r}{hint} There are: {', '.join(known)}")
+
+
+def expand_metric(name: str, metrics: Collection[str]) -> str:
+    """Return the same as `find_metric`, but nothing in place of its error."""
+    found = [name] if name in metrics else [metric for metric in metrics if _without_units(metric) == name]
+    return found[0] if len(found) == 1 else ""
 
 
 def _without_units(metric: str) -> str:
@@ -247,7 +247,7 @@ def _without_units(metric: str) -> str:
 def measure_of(metric: str) -> Measure | None:
     """Return the rule for a metric, or None if it has no better direction, such as the number of tasks."""
     info = metric_info(metric)
-    return Measure(metric, info.better, info.floor or 0.0, info.counts) if info.better else None
+    return Measure(metric, info.better, info.floor or 0.0) if info.better else None
 
 
 def parse_measures(words: Iterable[str], *, has_own: bool = False) -> tuple[Measure, ...]:

@@ -331,7 +331,8 @@ class RunMetrics:
                 series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
             if len(later) < (count := sum(one.at >= self._run.warmup / 1e9 for one in samples)):
                 notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
-        return replace(result, metrics=metrics, series=series, notes=tuple(notes), directions=dict(names.directions))
+        result = replace(result, directions=dict(names.directions), measured_by=dict(names.plugins))
+        return replace(result, metrics=metrics, series=series, notes=tuple(notes))
 
     def result(
         self,

@@ -176,6 +176,8 @@ class RunReasons(api.Value, frozen=True):
     input_notes: tuple[str, ...] = ()
     #: A clause about the load that the workload does not state; or empty.
     missing_load: str = ""
+    #: Whether the workload has replicas of services, which alone can move.
+    has_replicas: bool = True
 
 
 class JobClassResult(NamedTuple):
@@ -245,6 +247,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     job_models: Mapping[str, str] | None = None
     #: {measure of a plugin: "lower", "higher" or ""}
     directions: Mapping[str, str] = field(default_factory=dict)
+    #: {measure: its plugin}; empty in results of earlier versions.
+    measured_by: Mapping[str, str] = field(default_factory=dict)
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

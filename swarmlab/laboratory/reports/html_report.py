@@ -5,7 +5,8 @@ from html import escape
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from swarmlab.laboratory.ab.comparison import Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport

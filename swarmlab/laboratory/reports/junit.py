@@ -3,7 +3,8 @@
 import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from swarmlab.laboratory.ab.comparison import INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.reports.report_text import (
@@ -29,6 +30,8 @@ def junit_report(*reports: TrialReport) -> str:
         if report.replay is not None:
             SubElement(properties, "property", name="replay", value=report.replay.describe())
         SubElement(properties, "property", name="summary", value=_clean(comparison.summary))
+        if comparison.aim_summary:
+            SubElement(properties, "property", name="aim", value=_clean(comparison.aim_summary))
         SubElement(properties, "property", name="conditions", value=_clean(describe_conditions(report)))
         SubElement(properties, "property", name="verdict", value=comparison.verdict)
         for wait in comparison.waits:
@@ -61,9 +64,9 @@ def _cases(suite: Element, comparison: Comparison) -> None:
             continue
         case = _case(suite, effect.metric)
         change = _describe(effect)
-        if effect.verdict == WORSE:
+        if effect.verdict == WORSE == comparison.verdict:
             SubElement(case, "failure", message=f"worse: {change}")
-        elif effect.verdict == INCONCLUSIVE:
+        elif effect.verdict in (WORSE, INCONCLUSIVE):  # A gain may outweigh the loss.
             SubElement(case, "skipped", message=f"{INCONCLUSIVE}: {change}")
         else:
             SubElement(case, "system-out").text = f"{effect.verdict}: {change}"

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.reports.report_text import (

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab.framework.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
 from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
-from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
@@ -193,7 +194,8 @@ def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
     failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]
     gap = [report.replay.describe()] if report.replay else []
     why = comparison.explanations if len(report.comparisons) == 1 else []  # The panel has no room for more.
-    return "failed" if failed else comparison.verdict, " ".join([*failures, *gap, comparison.summary, *why])
+    sentences = [*failures, *gap, comparison.summary, comparison.aim_summary, *why]
+    return "failed" if failed else comparison.verdict, " ".join(filter(None, sentences))
 
 
 def _comparison_metrics(labels: ArmLabels, comparison: Comparison, positions: Iterable[int]) -> MetricsSnapshot:

@@ -5,8 +5,10 @@ from itertools import groupby, islice
 
 from swarmlab.api.quantities import format_duration
 from swarmlab.formats.notation.terminal import printable
-from swarmlab.laboratory.ab.comparison import INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
@@ -159,6 +161,8 @@ def _why_stopped(report: TrialReport) -> str:
         return "an arm failed at each seed"
     if report.failures and any(comparison.verdict == INCONCLUSIVE for comparison in report.comparisons):
         return "an arm failed"
+    if all(comparison.cannot_differ for comparison in report.comparisons):
+        return "nothing can differ"
     is_clear = not report.plan.same_tasks or (report.plan.has_intervals and report.verdict != INCONCLUSIVE)
     return "the verdict was clear" if is_clear else "more seeds would repeat the same tasks"
 
@@ -177,7 +181,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     found += [
         f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
         for comparison in report.comparisons
-        if comparison.identical
+        if comparison.identical and not comparison.cannot_differ
     ]
     if any(arm.queue for arm in plan.arms):
         found += [f"{arm.name} ran without a queue; --queue gives all arms one." for arm in plan.arms if not arm.queue]

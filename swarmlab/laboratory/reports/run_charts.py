@@ -10,7 +10,8 @@ from numpy.typing import ArrayLike, NDArray
 
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
-from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits

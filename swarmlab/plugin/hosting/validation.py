@@ -84,6 +84,12 @@ def validate_rebalance_interval(owner: object, name: str, *, can_move: bool) -> 
     return api.Duration(int(every))
 
 
+def read_aim(plugin: object) -> str:
+    """Return the aim that a plugin declares; empty if it has none. An earlier one may use the name for a number."""
+    aim = getattr(plugin, "aim", "")
+    return aim if isinstance(aim, str) else ""
+
+
 def require_decisions(strategy: Strategy, *, has_scorers: bool) -> None:
     """Raise PluginError if neither the strategy of a simulation nor a plugin prefers any node."""
     if not has_scorers and not can_decide(type(strategy)):
@@ -107,8 +113,9 @@ def validate_strategy_class(offer: Any, origin: str) -> type[Strategy]:
         wanted = "wanted lower case letters, digits, '-', '_' and '.'"
         raise error(f"has the name {offer.name!r}, {wanted}", "; write such as name = 'my-own' in the class")
     check_api(offer.api, origin, f"the strategy {offer.__name__}", at=offer)
-    if offer.aim not in AIMS:
-        raise error(f"has the aim {offer.aim!r}", f", wanted one of {', '.join(map(repr, AIMS))}")
+    if offer.aim not in AIMS and not (isinstance(offer.aim, str) and offer.aim.endswith((":lower", ":higher"))):
+        wanted = f"one of {', '.join(map(repr, AIMS))}, or a metric with its direction, such as 'packing:higher'"
+        raise error(f"has the aim {offer.aim!r}", f", wanted {wanted}")
     if not _is_amount(offer.deadline_seconds, _NUMBER):
         raise error(f"has deadline_seconds = {offer.deadline_seconds!r}", ", wanted seconds, or 0 for the default")
     for name, arguments in _METHODS.items():

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats
-from swarmlab.laboratory.ab.comparison import WORSE, ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.metric_changes import WORSE
 from swarmlab.laboratory.ab.summary import describe_change
 from swarmlab.laboratory.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.laboratory.experiment.candidate_process import fork_server, open_catalog

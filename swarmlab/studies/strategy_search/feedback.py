@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.laboratory.ab.comparison import MetricChange
+from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.summary import describe_change
 from swarmlab.studies.strategy_search.judged_run import JudgedRun, WaitingKind
 from swarmlab.studies.strategy_search.scoring import EQUAL, ScorePart

@@ -11,12 +11,8 @@ from laboratory.synthetic_runs import SyntheticBackend, a_plan
 from msgspec.structs import replace
 
 from swarmlab.api import InvalidSpec
-from swarmlab.laboratory.ab.comparison import (
-    Comparison,
-    ComparisonRules,
-    compare_arms,
-    parse_gate,
-)
+from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.intervals import interim_looks, intervals
 from swarmlab.laboratory.ab.summary import verdict_sentence
 from swarmlab.laboratory.ab.trial import FailedSeed, Trial

@@ -11,7 +11,8 @@ from browser import open_browser
 from laboratory.synthetic_runs import DEFAULT, SyntheticBackend, a_plan
 from msgspec.structs import replace
 
-from swarmlab.laboratory.ab.comparison import ComparisonRules, parse_gate
+from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.experiment.scene_observer import MOST_NODES

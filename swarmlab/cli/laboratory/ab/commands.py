@@ -18,10 +18,7 @@ from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, s
 from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.laboratory.ab.comparison import (
-    INCONCLUSIVE,
-    WORSE,
-)
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder

@@ -6,7 +6,9 @@ from functools import partial
 from swarmlab.cli.output.formats import show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.terminal import printable
-from swarmlab.laboratory.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.gates import GateFigure
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.planning import MEAN_WAIT
 from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport, SweepRow

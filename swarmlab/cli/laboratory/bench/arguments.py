@@ -248,7 +248,8 @@ def verdicts_arguments(parser: Parser) -> None:
     """A strategy runs twice for each of --pairs seeds, with the same workload and different random choices.
     Comparisons are drawn from these runs. In some, both sides are equal: each difference found is a false
     alarm. In others, one metric of one side was made worse by --change: 'ab' should find it. Without
-    --workload, the queue fcfs is also compared with easy under a light load, where few seeds show its loss.
+    --workload, the queue fcfs is also compared with easy under a light load, where few seeds show its loss,
+    and spread with two plugins that move tasks: one lowers the overload, and one raises it.
     """
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default spread)")
     parser.value("--cluster", "MACHINES", "machines, as for 'ab'")

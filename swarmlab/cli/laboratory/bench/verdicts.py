@@ -15,7 +15,15 @@ _LIGHT_FACTOR = 10
 
 def verdicts(options: argparse.Namespace) -> None:
     """Run a strategy twice for each seed, and draw comparisons from the results."""
-    from swarmlab.laboratory.ab.calibration import LIGHT, calibrate, calibrate_loss, run_pairs
+    from swarmlab.laboratory.ab.calibration import (
+        LIGHT,
+        MOVERS,
+        UNEVEN,
+        calibrate,
+        calibrate_loss,
+        calibrate_mover,
+        run_pairs,
+    )
     from swarmlab.laboratory.experiment.backends import create_backend
     from swarmlab.laboratory.experiment.runs import Run
     from swarmlab.plugin import Host
@@ -36,10 +44,13 @@ def verdicts(options: argparse.Namespace) -> None:
     try:
         with progress_bar(f"{strategy} twice", quiet=bool(options.quiet)) as progress:
             found = run_pairs(setting, backend, pairs, progress)
-        light = []
+        light, movers = [], {}
         if not options.workload:
             with progress_bar("easy / fcfs", quiet=bool(options.quiet)) as progress:
                 light = run_pairs(LIGHT, backend, _LIGHT_FACTOR * pairs, progress, queue="fcfs")
+            for effect, plugin in MOVERS.items():
+                with progress_bar(f"mover with a {effect}", quiet=bool(options.quiet)) as progress:
+                    movers[effect] = run_pairs(UNEVEN, backend, pairs, progress, plugin=plugin)
     finally:
         backend.close()
     change = 0.05 if options.change is None else options.change
@@ -49,4 +60,6 @@ def verdicts(options: argparse.Namespace) -> None:
     fields = {"bench": "verdicts", "strategy": strategy, "workload": setting.workload, **structs.asdict(result)}
     if light:
         fields["light"] = structs.asdict(calibrate_loss(light, seeds=seeds, comparisons=result.comparisons))
+    for effect, runs in movers.items():
+        fields[f"mover_{effect}"] = structs.asdict(calibrate_mover(runs, seeds=seeds, comparisons=result.comparisons))
     show_result(fields, options.output)

@@ -571,6 +571,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         **functions,
         api=described.api,
         rebalance_every=described.rebalance_every,
+        aim=described.aim,
         is_stateless=described.is_stateless,
         is_static=described.is_static,
         is_simulation_only=described.is_simulation_only,

@@ -87,7 +87,13 @@ from swarmlab.plugin.hosting.shortcuts import (
     queue_needs_room,
 )
 from swarmlab.plugin.hosting.uncalled_hooks import inspect_hooks
-from swarmlab.plugin.hosting.validation import call_located, constructor_parameters, source_location, validate_result
+from swarmlab.plugin.hosting.validation import (
+    call_located,
+    constructor_parameters,
+    read_aim,
+    source_location,
+    validate_result,
+)
 from swarmlab.plugin.names import USED_NAMES, NameKind, to_argument
 from swarmlab.plugin.strategy import is_node_local
 from swarmlab.plugin.views import EqualTargets, ServiceMapping
@@ -272,6 +278,7 @@ class PluginServer(PluginConnection):
             },
             plain=tuple(called for called, one in self._plugins[number].items() if one.is_plain),
             rebalance_every=int(getattr(plugin, "rebalance_every", 0)),
+            aim=read_aim(plugin),
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
             is_static=is_static_plugin(plugin),

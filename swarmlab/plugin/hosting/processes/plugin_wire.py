@@ -121,6 +121,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
     #: `Call.name` of those in the plain form.
     plain: tuple[str, ...] = ()
     rebalance_every: int = 0
+    aim: str = ""
     options: tuple[Option, ...] = ()
     is_stateless: bool = False
     is_static: bool = False

@@ -1,0 +1,162 @@
+"""The change of each metric between two arms, with its interval and its own verdict."""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+import numpy as np
+from msgspec.structs import replace
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.laboratory.ab.intervals import (
+    Interval,
+    change_interval,
+    count_rare,
+    difference_interval,
+    intervals,
+    unseen_range,
+)
+from swarmlab.laboratory.experiment.measures import Measure
+
+#: Metrics of (baseline, candidate) for each seed, in order.
+MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
+
+BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
+
+
+class MetricChange(api.Value, frozen=True, kw_only=True):
+    """Change of one metric between the arms."""
+
+    metric: str
+    #: "lower" or "higher"; empty if neither is better.
+    better: str = ""
+    #: Whether it affects the overall verdict, also by a gate.
+    counts: bool = False
+    #: Means over the seeds.
+    baseline: float
+    candidate: float
+    #: Mean difference and its interval; None: too few seeds.
+    difference: float
+    low: float | None = None
+    high: float | None = None
+    #: Ratio of the means minus 1, and its interval; None if the baseline is 0, or for an end without a bound.
+    change: float | None = None
+    change_low: float | None = None
+    change_high: float | None = None
+    #: Smallest relevant difference, in the metric's unit.
+    floor: float = 0.0
+    #: One of the four verdicts; empty for metrics that are not judged.
+    verdict: str = ""
+    #: Whether it is the measure of a plugin.
+    is_own: bool = False
+    #: Number of seeds at which the arms differ, if they are too few for an interval; otherwise 0.
+    rare_seeds: int = 0
+    #: Its part in the rule for verdicts: "aim", "harm" or "price"; empty if it has none.
+    role: str = ""
+
+    @property
+    def gain(self) -> float:
+        """The mean difference, positive if the candidate is better."""
+        return -self.difference if self.better == "lower" else self.difference
+
+    @property
+    def may_be_better(self) -> bool:
+        """Whether it is undecided, and its interval includes a relevant gain."""
+        return self._may_reach(is_down=self.better == "lower")
+
+    @property
+    def may_be_worse(self) -> bool:
+        """The same for a relevant loss."""
+        return self._may_reach(is_down=self.better != "lower")
+
+    def _may_reach(self, *, is_down: bool) -> bool:
+        if self.verdict != INCONCLUSIVE:
+            return False
+        if is_down:
+            return self.low is None or self.low < -self.floor
+        return self.high is None or self.high > self.floor
+
+    def without_interval(self) -> "MetricChange":
+        """Return a copy with the means and the verdict alone."""
+        return replace(self, low=None, high=None, change_low=None, change_high=None)
+
+
+def to_columns(pairs: MetricPairs, names: Sequence[str]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+    """Return the metrics of both arms, with a row for each seed and a column for each metric."""
+    shape = (len(pairs), len(names))
+    base = np.array([[one[name] for name in names] for one, _ in pairs], dtype=np.float64).reshape(shape)
+    other = np.array([[one[name] for name in names] for _, one in pairs], dtype=np.float64).reshape(shape)
+    return base, other
+
+
+def measure_changes(
+    pairs: MetricPairs,
+    measures: Sequence[Measure],
+    seen: Sequence[int],
+    planned: int,
+    error: float,
+    floor: float,
+) -> list[MetricChange]:
+    """Return the changes of these metrics, whose intervals hold together. The arguments are as for `intervals`."""
+    if not measures:
+        return []
+    base, other = to_columns(pairs, [measure.name for measure in measures])
+    return [
+        _effect(measures[place], base[:, place], other[:, place], interval, floor)
+        for place, interval in enumerate(intervals(other - base, seen, planned, error))
+    ]
+
+
+def _effect(
+    measure: Measure, base: NDArray[np.float64], other: NDArray[np.float64], interval: Interval, floor: float
+) -> MetricChange:
+    baseline, candidate = float(base.mean()), float(other.mean())
+    change_low, change_high = change_interval(base, other, interval)
+    low, high = difference_interval(other - base, interval)
+    interval, scale = replace(interval, low=low, high=high), abs(baseline)
+    if rare_seeds := count_rare(other - base):
+        # The test of signs is exact with any number of them, so an interval that excludes 0 still does.
+        below, above = unseen_range(other - base)
+        interval = replace(interval, low=low if low > 0.0 else low + below, high=high if high < 0.0 else high + above)
+    least = max(floor * scale, measure.floor)
+    return MetricChange(
+        metric=measure.name,
+        better=measure.better,
+        baseline=baseline,
+        candidate=candidate,
+        difference=interval.mean,
+        low=finite_or_none(interval.low),
+        high=finite_or_none(interval.high),
+        change=interval.mean / scale if scale else None,
+        change_low=finite_or_none(change_low),
+        change_high=finite_or_none(change_high),
+        floor=least,
+        verdict=_verdict(interval, measure.better, least),
+        rare_seeds=rare_seeds,
+    )
+
+
+def _verdict(interval: Interval, better: str, floor: float) -> str:
+    """Better, worse: a significant and relevant difference. Same: certainly no relevant difference."""
+    different = interval.low > 0.0 or interval.high < 0.0
+    if different and abs(interval.mean) >= floor:
+        return BETTER if (interval.mean < 0.0) == (better == "lower") else WORSE
+    if interval.low >= -floor and interval.high <= floor:
+        return SAME
+    return INCONCLUSIVE
+
+
+def measure_without_verdict(pairs: MetricPairs, metric: str) -> MetricChange:
+    """Return the change of a metric without a better direction, or of one that depends on the machine."""
+    base, other = to_columns(pairs, [metric])
+    baseline, candidate = float(base.mean()), float(other.mean())
+    change = (candidate - baseline) / abs(baseline) if baseline else None
+    return MetricChange(
+        metric=metric, baseline=baseline, candidate=candidate, difference=candidate - baseline, change=change
+    )
+
+
+def finite_or_none(value: float) -> float | None:
+    """Return None for an end of an interval that has no bound."""
+    return value if math.isfinite(value) else None

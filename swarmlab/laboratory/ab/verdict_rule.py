@@ -1,0 +1,163 @@
+"""The rule for verdicts: the aim decides, harm counts, and moves are a price that decides only without a gain."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from swarmlab.laboratory.ab.aims import AimLevels
+from swarmlab.laboratory.ab.metric_changes import (
+    BETTER,
+    INCONCLUSIVE,
+    SAME,
+    WORSE,
+    MetricChange,
+    MetricPairs,
+    to_columns,
+)
+from swarmlab.laboratory.experiment.measures import LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, has_jobs
+
+#: Values of `Ruling.basis`. Only the price differs; a gain that would outweigh a loss or the price is not decided yet;
+#: the metrics of one aim contradict each other.
+BY_PRICE, OPEN_GAIN, TRADE_OFF = "price", "undecided gain", "trade-off"
+#: Restarts are no harm, since they mostly show which nodes happen to fail.
+PRICES = ("moves", "restarts")
+#: Further share of undone work that rules out "better" and "same", even if it may be chance.
+_DOUBTFUL_UNDONE = 0.01
+#: Further share of undone work that is "worse" with any number of seeds, if no seed has less.
+_PLAIN_UNDONE = 0.1
+
+
+class Ruling(NamedTuple):
+    """A verdict, and what it rests on."""
+
+    verdict: str
+    #: Lists the metrics that decide it.
+    reason: str
+    #: The metrics that affect it.
+    judged: Sequence[MetricChange]
+    #: Empty if gains or losses in the aim or in harm decide.
+    basis: str = ""
+    #: With `OPEN_GAIN`: the metrics that may be better.
+    open_gains: tuple[str, ...] = ()
+
+
+def list_harms(*, has_jobs: bool) -> list[AimLevels]:
+    """Return what counts beside each aim that the user has not named."""
+    # A queue decides which jobs wait, so their longest waits are a caveat.
+    names = (*LOST_WORK, "unmet", *(() if has_jobs else ("pending_seconds_p99",)))
+    # Nodes that serve more of the demand may be overloaded for longer.
+    return [*([[name]] for name in names), [LOST_WORK, ["overloaded_time"]]]
+
+
+def apply_rule(
+    effects: Mapping[str, MetricChange],
+    wanted: Sequence[AimLevels],
+    prices: Sequence[MetricChange],
+    side_effects: Sequence[MetricChange],
+) -> Ruling:
+    """Return the verdict on a candidate, apart from gates and from `judge_undone_work`.
+
+    Args:
+        effects: {metric: its change}
+        wanted: The aims and the harms. The candidate must lose in none of them.
+        prices: What it may pay for a gain.
+        side_effects: Metrics that make no candidate better, but whose gain is worth the price.
+    """
+    pays = any(price.metric == "moves" and price.difference > 0 for price in prices)
+    rulings = [
+        _weigh_levels([[effects[name] for name in level if name in effects] for level in levels], pays=pays)
+        for levels in wanted
+    ]
+    judged = [one for one in effects.values() if any(one in ruling.judged for ruling in rulings)]
+    decided = _combine([one for one in judged if any(one in each.judged for each in rulings if not each.basis)])
+    if decided.verdict == WORSE:
+        return decided._replace(judged=judged)
+    if undecided := next((ruling for ruling in rulings if ruling.basis), None):
+        return undecided._replace(judged=judged)
+    return decided if _with_verdict(judged, BETTER) else _weigh_price(decided, prices, side_effects)
+
+
+def _weigh_levels(levels: Sequence[Sequence[MetricChange]], *, pays: bool) -> Ruling:
+    """Return the ruling on one aim. `pays`: the candidate moves more tasks, so any possible gain is awaited."""
+    effects = [effect for level in levels for effect in level]
+    ruling = _combine(effects)
+    if _with_verdict(effects, BETTER):
+        for level in levels:
+            gains, losses = _with_verdict(level, BETTER), _with_verdict(level, WORSE)
+            if gains and not losses:
+                return _combine([effect for effect in effects if effect.verdict in (BETTER, SAME)])
+            if losses and not gains:
+                break
+        return Ruling(INCONCLUSIVE, f"{TRADE_OFF}: {ruling.reason}", effects, TRADE_OFF)
+    hopes = [effect for effect in effects if effect.may_be_better and (pays or effect.gain >= effect.floor)]
+    if hopes and ruling.verdict == WORSE:
+        return _await_gains(hopes, ruling.reason, effects)
+    return ruling
+
+
+def _weigh_price(ruling: Ruling, prices: Sequence[MetricChange], side_effects: Sequence[MetricChange]) -> Ruling:
+    """Return the ruling on a candidate that neither gains nor loses for certain."""
+    if paid := _with_verdict(prices, WORSE):
+        if _with_verdict([*side_effects, *prices], BETTER):
+            return ruling
+        if hopes := [effect for effect in (*ruling.judged, *side_effects) if effect.may_be_better]:
+            return _await_gains(hopes, f"price: {_list(paid)}", ruling.judged)
+    ruling = _combine([*ruling.judged, *prices])
+    return ruling._replace(basis=BY_PRICE) if ruling.verdict in (BETTER, WORSE) else ruling
+
+
+def _await_gains(hopes: Sequence[MetricChange], loss: str, judged: Sequence[MetricChange]) -> Ruling:
+    names = tuple(dict.fromkeys(effect.metric for effect in hopes))
+    return Ruling(INCONCLUSIVE, f"may be better: {', '.join(names)}; {loss}", judged, OPEN_GAIN, names)
+
+
+def _combine(effects: Sequence[MetricChange]) -> Ruling:
+    """Return the ruling on metrics of equal weight: worse if any is, inconclusive if any may be."""
+    gains, losses = _with_verdict(effects, BETTER), _with_verdict(effects, WORSE)
+    parts = [f"{word}: {_list(some)}" for word, some in ((WORSE, losses), (BETTER, gains)) if some]
+    if not effects:
+        return Ruling(INCONCLUSIVE, "no metric to compare", effects)
+    if losses:
+        return Ruling(WORSE, "; ".join(parts), effects)
+    if doubts := [effect for effect in effects if effect.may_be_worse]:
+        return Ruling(INCONCLUSIVE, "; ".join([f"inconclusive: {_list(doubts)}", *parts]), effects)
+    if gains:
+        return Ruling(BETTER, parts[0], effects)
+    maybe = _with_verdict(effects, INCONCLUSIVE)
+    if any(effect.rare_seeds for effect in maybe):  # A few gains rule out no loss.
+        return Ruling(INCONCLUSIVE, f"inconclusive: {_list(maybe)}", effects)
+    return Ruling(SAME, f"not worse; may be better: {_list(maybe)}" if maybe else "no relevant difference", effects)
+
+
+def _with_verdict(effects: Sequence[MetricChange], verdict: str) -> list[MetricChange]:
+    return [effect for effect in effects if effect.verdict == verdict]
+
+
+def _list(effects: Sequence[MetricChange]) -> str:
+    return ", ".join(effect.metric for effect in effects)
+
+
+def judge_undone_work(pairs: MetricPairs, effects: Sequence[MetricChange], *, has_horizon: bool) -> dict[str, str]:
+    """Return {metric of undone work: "worse" or "inconclusive"} for those that count against the candidate.
+
+    It reads neither the floors nor the directions that the user has set.
+    """
+    verdicts = {}
+    for effect in effects:
+        if effect.metric not in UNDONE_WORK or effect.difference <= 0.0:
+            continue
+        base, other = to_columns(pairs, [effect.metric])
+        # Where a run is cut off, chance decides what is left. Elsewhere, one job that never ends is proof enough.
+        is_proof = effect.metric == "rejected" or (
+            effect.metric == "unfinished_work" and (not base.any() or (has_jobs(pairs[0][0]) and not has_horizon))
+        )
+        is_plain = (is_proof or effect.difference >= _PLAIN_UNDONE) and bool((other >= base).all())
+        is_significant = effect.low is not None and effect.low > 0.0
+        # Each restart leaves a little demand unserved.
+        is_new = not base.any() and effect.metric != "unserved_waiting"
+        if is_plain or (is_significant and (is_new or effect.difference >= UNDONE_FLOOR)):
+            verdicts[effect.metric] = WORSE
+        elif effect.difference >= _DOUBTFUL_UNDONE:
+            verdicts[effect.metric] = INCONCLUSIVE
+    if verdicts.get("unfinished_work") == WORSE and verdicts.get("unfinished") == INCONCLUSIVE and not has_horizon:
+        verdicts["unfinished"] = WORSE  # It counts the same jobs.
+    return verdicts
