@@ -4,7 +4,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.laboratory.experiment.usage_meter import to_fractions, to_metrics
+from swarmlab.laboratory.experiment.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.plugin import Floats
 from swarmlab.sim import Scenario, SimCluster
 from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
@@ -20,8 +20,9 @@ class ScenarioMeter:
         self._cluster, self._usage = cluster, ScenarioUsage(scenario, cluster)
         #: Time until which all is measured. The warm-up is not.
         self._elapsed = warmup
-        #: Numerators and denominators of the metrics: the present ones, and their integrals.
-        self._rates = self._compute_rates()
+        #: Numerators and denominators of the metrics: the present ones, and their integrals. `_shares` are for
+        #: `measure_balance`.
+        self._rates, self._shares = self._measure()
         self._totals = np.zeros_like(self._rates)
         cluster.subscribe(lambda _: self._update())
         for event in scenario.events:
@@ -37,16 +38,18 @@ class ScenarioMeter:
 
     def read_series(self) -> dict[str, float]:
         """Return the metrics of this instant."""
-        return to_metrics(self._rates)
+        return to_metrics(self._rates) | measure_balance(self._shares)
 
     def _update(self) -> None:
         if self._cluster.elapsed > self._elapsed:
             self._totals += self._rates * ((self._cluster.elapsed - self._elapsed) / api.SECOND)
             self._elapsed = self._cluster.elapsed
-        self._rates = self._compute_rates()
+        self._rates, self._shares = self._measure()
 
-    def _compute_rates(self) -> Floats:
-        workers = [worker for worker in self._cluster.workers if self._cluster.view.node(worker.node_id)]
+    def _measure(self) -> tuple[Floats, Floats]:
+        """Return the present rates, and the used shares of the nodes that accept tasks."""
+        view = self._cluster.view
+        workers = [worker for worker in self._cluster.workers if view.node(worker.node_id)]
         places: dict[str, int] = {worker.node_id: place for place, worker in enumerate(workers, _NOWHERE + 1)}
         capacity, load, demand = np.zeros((3, 2, len(places) + 1))
         for worker in workers:
@@ -59,4 +62,6 @@ class ScenarioMeter:
                 demand[:, place] += one.nano_cpus, one.memory_bytes
         excess = np.maximum(load - capacity, 0)
         overloaded = int(np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0)))
-        return to_fractions(overloaded, len(places), demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
+        rates = to_fractions(overloaded, len(places), demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
+        accepting = [places[node.id] for node in view.nodes() if node.id in places and api.node_takes_tasks(node)]
+        return rates, (load / np.where(capacity > 0, capacity, np.inf))[:, accepting]

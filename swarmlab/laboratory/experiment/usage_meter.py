@@ -254,7 +254,7 @@ class UsageMeter:
             self._update_loads(owner, view)
 
     def _set_capacity(self, node: api.Node) -> None:
-        is_active = node.spec.availability is api.NodeAvailability.ACTIVE
+        is_active = node.spec.availability is api.Availability.ACTIVE
         self._accepts_tasks[self._places[node.id]] = is_active and node.status.state is api.NodeState.READY
         if node.description is not None and (resources := node.description.resources) is not None:
             self._capacity[:, self._places[node.id]] = resources.nano_cpus, resources.memory_bytes

@@ -216,11 +216,11 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
             simulate(BUSY)
     assert len(caught.value.outcome.at) == len(caught.value.outcome.heat[0]) == 100
 
-    def interrupted(_: Run, *, log: Path, **__: object) -> RunResult:
+    def interrupted(*_: object, log: Path, **__: object) -> RunResult:
         log.touch()
         raise Interrupted(outcome)
 
-    monkeypatch.setattr("swarmlab.laboratory.experiment.simulate.simulate", interrupted)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.simulate.simulate_with_host", interrupted)
     words = ["--workload", BUSY.workload, "--cluster", BUSY.cluster, "--output", str(tmp_path / "out")]
     assert main(["sim", "run", *words]) == Exit.INTERRUPTED
     assert load(tmp_path / "out").done == outcome.done
