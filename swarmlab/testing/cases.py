@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.plugin import AFFINITY_LABEL, ClusterView, Group, Host
 from swarmlab.testing.builders import MIB, a_history, a_node, a_service, a_task
@@ -82,6 +84,32 @@ class Case(api.Value, frozen=True, dict=True, gc=True):
         machines = (f"{node_name(at)}: {machine}" for at, machine in enumerate(self.machines))
         services = (f"{service_name(at)}: {wanted}" for at, wanted in enumerate(self.services))
         return "; ".join((f"{len(self.machines)} nodes", *machines, f"{len(self.services)} services", *services))
+
+    @property
+    def oddity(self) -> str:
+        """What makes the cluster unusual; empty if nothing does."""
+        if not any(machine.ready for machine in self.machines):
+            return "no ready node"
+        if not any(wanted.count or any(wanted.running) for wanted in self.services):
+            return "no tasks"
+        if not all(machine.cpus and machine.memory_mib for machine in self.machines):
+            return "a node without CPUs or memory"
+        return ""
+
+    def to_usual(self) -> "Case | None":
+        """Return the cluster with some CPUs and memory on each node; None if that is unusual, too."""
+        machines = (replace(one, cpus=one.cpus or 1, memory_mib=one.memory_mib or 256) for one in self.machines)
+        usual = Case(tuple(machines), self.services)
+        return None if usual.oddity else usual
+
+    def with_names(self, text: str) -> str:
+        """Return the text as it is: the ids of these nodes and services are their names."""
+        return text
+
+    def to_objects(self) -> tuple[list[api.Node], list[api.Task]]:
+        """Return the nodes and the tasks."""
+        objects = [one for commit in self._objects for one in commit]
+        return [one for one in objects if type(one) is api.Node], [one for one in objects if type(one) is api.Task]
 
     def desk(self, host: Host, *, lead: bool = True, seed: int = 1) -> SchedulerHarness:
         """Return a harness with the cluster. With `lead`, its scheduler places the pending tasks at once."""

@@ -9,7 +9,17 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualManager
 from swarmlab.framework.component import ComponentRunner, Effect, Propose, Record
-from swarmlab.framework.store import BecameLeader, Committed, Entry, ImmediateProposer, ProposalResult, Proposer, Store
+from swarmlab.framework.store import (
+    EMPTY,
+    BecameLeader,
+    Committed,
+    Entry,
+    ImmediateProposer,
+    ProposalResult,
+    Proposer,
+    Snapshot,
+    Store,
+)
 from swarmlab.plugin import Host
 from swarmlab.scheduling.scheduler import Scheduler, SchedulerColumns
 from swarmlab.scheduling.scheduler.run_times import RunTimeCounter
@@ -39,7 +49,8 @@ class ManualProposer:
 class SchedulerHarness(VirtualManager):
     """A scheduler with its store. Time advances only by `pass_time`.
 
-    By default every proposal is committed at once, and the scheduler reacts to every commit at once.
+    By default every proposal is committed at once, and the scheduler reacts to every commit at once. The store
+    begins with `snapshot`, and the time with `now`.
     """
 
     def __init__(
@@ -51,6 +62,8 @@ class SchedulerHarness(VirtualManager):
         seed: int = 1,
         lead: bool = True,
         hurried: bool = False,
+        snapshot: Snapshot = EMPTY,
+        now: api.Instant = START,
     ) -> None:
         self.records: list[Record] = []
         self.effects: list[Effect] = []
@@ -63,8 +76,8 @@ class SchedulerHarness(VirtualManager):
         super().__init__(
             [RunTimeCounter(self.host), self.scheduler],
             lambda _, __, event, fields: self.records.append(Record(event, fields)),
-            START,
-            lambda clock, on_commit: Store(proposer or ImmediateProposer(), clock, on_commit=on_commit),
+            now,
+            lambda clock, on_commit: Store(proposer or ImmediateProposer(), clock, snapshot, on_commit),
         )
         for made in objects:
             self.create(*([made] if not isinstance(made, Sequence) else made))

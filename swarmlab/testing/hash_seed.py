@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import pickle
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -12,8 +13,8 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.plugin import Host
-from swarmlab.testing.cases import Case
 from swarmlab.testing.move_trials import trace_decisions
+from swarmlab.testing.sampled_case import AnyCase
 
 #: Two values of PYTHONHASHSEED that give small sets of strings different orders.
 SEEDS = ("1", "4242")
@@ -40,22 +41,25 @@ class HashSeedJob(api.Value, frozen=True, kw_only=True):
     strategies: tuple[str, ...]
     plugins: tuple[str, ...] = ()
     parameters: Mapping[str, Any] = {}
-    cases: tuple[Case, ...] = ()
+    #: A pickled list: a sampled case has arrays, which its variations share.
+    cases: bytes
 
 
 def find_hash_differences(
-    strategies: Sequence[str], plugins: Sequence[str], parameters: Mapping[str, Any], cases: Sequence[Case]
-) -> dict[str, tuple[str, Case | None]]:
+    strategies: Sequence[str], plugins: Sequence[str], parameters: Mapping[str, Any], cases: Sequence[AnyCase]
+) -> dict[str, tuple[str, AnyCase | None]]:
     """Return {strategy: (the difference between two processes, in a sentence; the smallest case that shows it)}.
 
     A strategy without a difference is not in it. If the other processes cannot run the strategies, for example because
     a class is in no file, this is a difference too.
     """
-    job = HashSeedJob(strategies=tuple(strategies), plugins=tuple(plugins), parameters=parameters, cases=tuple(cases))
+    job = HashSeedJob(
+        strategies=tuple(strategies), plugins=tuple(plugins), parameters=parameters, cases=pickle.dumps(list(cases))
+    )
     digests = run_with_hash_seeds(__name__, job)
     if isinstance(digests, str):
         return dict.fromkeys(strategies, (digests, None))
-    found: dict[str, tuple[str, Case | None]] = {}
+    found: dict[str, tuple[str, AnyCase | None]] = {}
     for strategy, one, other in zip(strategies, *digests, strict=True):
         differ = [case for case, first, second in zip(cases, one, other, strict=True) if first != second]
         if differ:
@@ -87,9 +91,11 @@ def run_with_hash_seeds(module: str, request: object) -> list[list[list[str]]] |
 def main() -> None:
     """Read a job from standard input, and print a list for each strategy, with the digest of each case."""
     job = msgspec.json.decode(sys.stdin.buffer.read(), type=HashSeedJob)
+    cases = pickle.loads(job.cases)  # noqa: S301 - from the process that has started this one
+    output, sys.stdout = sys.stdout.buffer, sys.stderr  # A plugin may print.
     digests = []
     for strategy in job.strategies:
         host = Host.load(strategy, job.plugins, job.parameters, strict=True)
-        texts = ("\n".join(trace_decisions(case, host)) for case in job.cases)
+        texts = ("\n".join(trace_decisions(case, host)) for case in cases)
         digests.append([hashlib.sha256(text.encode()).hexdigest() for text in texts])
-    sys.stdout.buffer.write(msgspec.json.encode(digests))
+    output.write(msgspec.json.encode(digests))

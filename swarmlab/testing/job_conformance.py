@@ -20,7 +20,8 @@ from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import is_simulation_only
 from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.testing.conformance import CASES, Report, Result
+from swarmlab.testing.check_report import Report, Result
+from swarmlab.testing.conformance import CASES
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
 
 #: {name: what holds for a queue that passes}

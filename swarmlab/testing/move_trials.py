@@ -1,19 +1,21 @@
 """Trials of strategies and plugins that move tasks: their proposals, and what the planner makes of them."""
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Host, Move, Strategy, Trigger
+from swarmlab.plugin import Host, Move, MoveRules, Strategy, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.move_rules import split_list
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
-from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing.cases import Case, Machine, ServiceCase, service_name
 from swarmlab.testing.desk import SchedulerHarness
+from swarmlab.testing.sampled_case import AnyCase
 from swarmlab.testing.trace import trace_of
 
 #: Age of the tasks in a trial, so that neither a guard nor a proposer finds them too young.
@@ -34,11 +36,12 @@ AFFINITY_CORNERS = tuple(
 
 
 def plan_rebalance(harness: SchedulerHarness, trigger: Trigger | None = None) -> VettedPlan:
-    """Return the plan that a rebalancer with default settings makes now, with its `moves` and the `refused` ones.
+    """Return the plan that a rebalancer with the stored settings makes now, with its `moves` and the `refused` ones.
 
     Nothing moves. The default trigger is that of `rebalance plan`. New tasks stay, so let some time pass first.
     """
-    context = VettingContext(harness.view, RebalancerState(), trigger or Trigger("manual"), (), harness.now)
+    state = RebalancerState(settings=load_state(harness.view).settings)
+    context = VettingContext(harness.view, state, trigger or Trigger("manual"), (), harness.now)
     return plan_moves(context, harness.host, harness.host.registry.find_proposers())
 
 
@@ -55,51 +58,61 @@ def with_affinity(cases: Sequence[Case], rng: random.Random) -> list[Case]:
     return found
 
 
-def run_placed_tasks(case: Case, host: Host, age: int = 0) -> SchedulerHarness:
-    """Return a harness on which all tasks that could be placed are running, and have that age."""
-    return _run_tasks(case.desk(host), age)
+def run_placed_tasks(case: AnyCase, host: Host, age: int = 0) -> SchedulerHarness:
+    """Return a harness on which all tasks that could be placed are running. Those of a `Case` have that age."""
+    return _run_tasks(case, case.desk(host), age)
 
 
-def _run_tasks(harness: SchedulerHarness, age: int) -> SchedulerHarness:
+def _run_tasks(case: AnyCase, harness: SchedulerHarness, age: int) -> SchedulerHarness:
     for task in list(harness.view.tasks()):
         if task.status.state == api.TaskState.ASSIGNED:
             harness.report(task.id, api.TaskState.RUNNING)
-    harness.now = api.after(harness.now, age)  # No timer fires: a strategy may request a round every second.
+    if isinstance(case, Case):  # A sampled one has its own ages, and samples that would get stale.
+        harness.now = api.after(harness.now, age)  # No timer fires: a strategy may request a round every second.
     return harness
 
 
-def begin_trial(case: Case, host: Host, proposer: MoveProposer) -> SchedulerHarness:
+def begin_trial(case: AnyCase, host: Host, proposer: MoveProposer) -> SchedulerHarness:
     """Return the running cluster for `propose_moves`. Checks of strategies have always had new tasks."""
     return run_placed_tasks(case, host, 0 if isinstance(proposer.source, Strategy) else AGE)
 
 
 def propose_moves(harness: SchedulerHarness, proposer: MoveProposer) -> tuple[Move, ...]:
     """Return the moves of one proposer, before any guard."""
-    return harness.host.rebalance(harness.seen(), Trigger("manual"), proposer).moves
+    view, settings, rules = harness.seen(), load_state(harness.view).settings, MoveRules()
+    rules.allowed, rules.shared = split_list(settings.allow), split_list(settings.shared)
+    view.set_move_rules(rules)
+    return harness.host.rebalance(view, Trigger("manual"), proposer).moves
 
 
-def trace_decisions(case: Case, host: Host) -> list[str]:
+def trace_decisions(case: AnyCase, host: Host) -> list[str]:
     """Return the trace of the cluster's placement, and a line for each move that a plugin proposes afterwards."""
     harness = case.desk(host)
     lines = trace_of(harness)
     if plugins := [one for one in host.registry.proposers if not isinstance(one.source, Strategy)]:
-        _run_tasks(harness, AGE)
+        _run_tasks(case, harness, AGE)
     moves = ((one.name, move) for one in plugins for move in propose_moves(harness, one))
     return [*lines, *(f"{name} moves {move.task} to {move.to}" for name, move in moves)]
 
 
-def describe_refusals(plans: Sequence[tuple[Case, VettedPlan]]) -> list[str]:
+def count_moves(plans: Iterable[VettedPlan]) -> int:
+    """Return the number of moves that were proposed for these plans."""
+    return sum(len(plan.moves) + len(plan.refused) for plan in plans)
+
+
+def describe_refusals(plans: Sequence[tuple[AnyCase, VettedPlan]]) -> list[str]:
     """Return a warning for each kind of refusal, hard rules first, each with the smallest cluster that has one."""
-    total = sum(len(plan.moves) + len(plan.refused) for _, plan in plans)
+    total = count_moves(plan for _, plan in plans)
     if not total:
         return [f"it proposed no move on {len(plans)} clusters, so none was checked"]
-    by_code: dict[str, list[tuple[str, Move]]] = {}
+    by_code: dict[str, list[tuple[AnyCase, Move]]] = {}
     for case, plan in plans:
         for move in plan.refused:
-            by_code.setdefault(move.why.code if isinstance(move.why, api.Reason) else "", []).append((str(case), move))
+            by_code.setdefault(move.why.code if isinstance(move.why, api.Reason) else "", []).append((case, move))
     warnings = []
     for code in sorted(by_code, key=lambda code: (code != "rule", code)):
-        cluster, move = min(by_code[code], key=lambda found: len(found[0]))
+        cluster, move = min(by_code[code], key=lambda found: len(str(found[0])))
         refused = f"the rebalancer would refuse {len(by_code[code])} of {total} moves"
-        warnings.append(f"{refused}, such as {move.task} to {move.to}: {move.why}\nsmallest case: {cluster}")
+        example = cluster.with_names(f"{move.task} to {move.to}: {move.why}")
+        warnings.append(f"{refused}, such as {example}\nsmallest case: {cluster}")
     return [*warnings, "view.movable_tasks() and view.move_targets(task) say what it accepts"] if warnings else []

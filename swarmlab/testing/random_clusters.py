@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from swarmlab.testing.builders import MIB
 from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.reference_checker import NodeAccounting
+from swarmlab.testing.sampled_case import AnyCase, SampledCase
 
 #: Near the limit of 64 bits, in bytes and in cores: a sum of three overflows.
 HUGE_MEMORY = 2**62
@@ -52,13 +53,15 @@ def with_running(
     wanted: ServiceCase, machines: tuple[Machine, ...], beside: list[ServiceCase], running: list[int]
 ) -> ServiceCase:
     """Return `wanted` with as many of the `running` tasks per node as fit beside the other services."""
-    accounting = NodeAccounting(Case(machines, (*beside, wanted)))
-    held = [0] * len(machines)
+    services = (*(replace(one, count=0) for one in beside), replace(wanted, count=1))
+    nodes, tasks = Case(machines, services).to_objects()
+    accounting, held = NodeAccounting(nodes, tasks), [0] * len(machines)
+    [task] = (one for one in tasks if not one.node_id)
     for number, count in enumerate(running):
         for _ in range(count):
-            if accounting.objection(len(beside), number):
+            if accounting.objection(task, nodes[number].id):
                 break
-            accounting.add_tasks(len(beside), number)
+            accounting.add_task(task, nodes[number].id)
             held[number] += 1
     return replace(wanted, running=tuple(held))
 
@@ -82,9 +85,8 @@ CORNERS: dict[str, Case] = {
 }
 
 
-def shrink(case: Case, breaks: Callable[[Case], str]) -> tuple[Case, str]:
-    """Return the smallest case found that still fails, and what `breaks` returns for it."""
-    message = breaks(case)
+def shrink(case: AnyCase, message: str, breaks: Callable[[AnyCase], str]) -> tuple[AnyCase, str]:
+    """Return the smallest case found that still fails, and its message from `breaks`. `case` has `message`."""
     while True:
         for smaller in _smaller(case):
             found = breaks(smaller)
@@ -95,7 +97,13 @@ def shrink(case: Case, breaks: Callable[[Case], str]) -> tuple[Case, str]:
             return case, message
 
 
-def _smaller(case: Case) -> Iterator[Case]:
+def _smaller(case: AnyCase) -> Iterator[AnyCase]:
+    if isinstance(case, SampledCase):
+        earlier = case.parent
+        while earlier is not None:
+            yield earlier
+            earlier = earlier.parent
+        return
     machines, services = case.machines, case.services
     for at in range(len(services)):
         yield Case(machines, (*services[:at], *services[at + 1 :]))

@@ -1,56 +1,90 @@
 """Reference check of placements, task by task. It shares no code with the columns that strategies read."""
 
 from collections import Counter
+from collections.abc import Iterable
 
-from swarmlab.testing.cases import Case, service_name
+from swarmlab import api
+from swarmlab.scheduling.facts.constraint import unmet_constraints
+
+_CPUS, _MEMORY = "nano-CPUs", "bytes of memory"
 
 
 class NodeAccounting:
-    """Free resources of each node of a case, updated with each task."""
+    """Free resources of each node, updated with each task. Those of `tasks` that have got a node are on it."""
 
-    def __init__(self, case: Case) -> None:
-        self._case = case
-        self._left = [
-            Counter(cpus=machine.cpus, memory_mib=machine.memory_mib, gpus=machine.gpus) for machine in case.machines
-        ]
-        self._ports: list[Counter[int]] = [Counter() for _ in case.machines]
-        self._held: list[Counter[int]] = [Counter() for _ in case.machines]
-        for service, wanted in enumerate(case.services):
-            for node, count in enumerate(wanted.running[: len(case.machines)]):
-                for _ in range(count):
-                    self.add_tasks(service, node)
+    def __init__(self, nodes: Iterable[api.Node], tasks: Iterable[api.Task] = ()) -> None:
+        self._nodes = {node.id: node for node in nodes}
+        self._left = {
+            name: _to_amounts(node.description.resources if node.description else None)
+            for name, node in self._nodes.items()
+        }
+        self._ports = {name: Counter[tuple[int, int]]() for name in self._nodes}
+        self._held = {name: Counter[api.ServiceId]() for name in self._nodes}
+        for task in tasks:
+            if api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING:
+                self.add_task(task, task.node_id)
 
-    def objection(self, service: int, node: int) -> str:
-        """Return why one more task of the service must not run on the node; "" if it may."""
-        return self.filter_objection(service, node) or self.shortage(service, node)
+    def objection(self, task: api.Task, node: api.NodeId) -> str:
+        """Return why the task must not be added to the node; "" if it may."""
+        return self.filter_objection(task, node) or self.shortage(task, node)
 
-    def filter_objection(self, service: int, node: int) -> str:
+    def filter_objection(self, task: api.Task, node: api.NodeId) -> str:
         """Return why a filter refuses the node, apart from missing resources."""
-        wanted, machine = self._case.services[service], self._case.machines[node]
-        if not machine.ready:
+        found, placement = self._nodes[node], task.spec.placement or api.Placement()
+        if found.status.state is not api.NodeState.READY:
             return "the node is down"
-        if wanted.zone and wanted.zone != machine.zone:
-            return f"the node is in zone {machine.zone}, the service must be in zone {wanted.zone}"
-        if wanted.max_replicas and self._held[node][service] >= wanted.max_replicas:
-            return f"the node has {self._held[node][service]} tasks of {service_name(service)} already"
-        if wanted.port and self._ports[node][wanted.port]:
-            return f"the host port {wanted.port} is taken"
+        if found.spec.availability is not api.Availability.ACTIVE:
+            return f"the availability of the node is {found.spec.availability.name.lower()}"
+        if unmet := unmet_constraints(placement.constraints, found):
+            return f"the node does not meet the constraint {unmet[0]}"
+        if task.service_id and 0 < placement.max_replicas <= (held := self._held[node][task.service_id]):
+            return f"the node has {held} tasks of {task.service_annotations.name} already"
+        for protocol, port in _list_host_ports(task):
+            if self._ports[node][protocol, port]:
+                return f"the host port {port} is taken"
         return ""
 
-    def shortage(self, service: int, node: int) -> str:
+    def shortage(self, task: api.Task, node: api.NodeId) -> str:
         """Return which resource the node lacks."""
-        wanted, left = self._case.services[service], self._left[node]
-        for kind in ("cpus", "memory_mib", "gpus"):
-            need = getattr(wanted, kind)
-            if need > 0 and need > left[kind]:
-                return f"it needs {need} {kind}, the node has {left[kind]} left"
+        left = self._left[node]
+        for kind, need in _to_needs(task).items():
+            # The share of a device is taken from units with other names, such as gpu_0.
+            is_device = kind not in left and any(own.startswith(f"{kind}_") for own in left)
+            if need > 0 and need > left[kind] and not is_device:
+                return f"it needs {need:,} {kind}, the node has {left[kind]:,} left"
         return ""
 
-    def add_tasks(self, service: int, node: int, count: int = 1) -> None:
-        """Add tasks to the node; a negative count removes them."""
-        wanted = self._case.services[service]
-        for kind in ("cpus", "memory_mib", "gpus"):
-            self._left[node][kind] -= count * getattr(wanted, kind)
-        self._held[node][service] += count
-        if wanted.port:
-            self._ports[node][wanted.port] += count
+    def add_task(self, task: api.Task, node: api.NodeId, count: int = 1) -> None:
+        """Add the task to the node; a count of -1 removes it."""
+        left = self._left[node]
+        for kind, need in _to_needs(task).items():
+            if kind in left:
+                left[kind] -= count * need
+        self._held[node][task.service_id] += count
+        for port in _list_host_ports(task):
+            self._ports[node][port] += count
+
+
+def _to_needs(task: api.Task) -> Counter[str]:
+    return _to_amounts(task.spec.resources.reservations if task.spec.resources else None)
+
+
+def _to_amounts(resources: api.Resources | None) -> Counter[str]:
+    resources = resources or api.Resources()
+    amounts = Counter({_CPUS: resources.nano_cpus, _MEMORY: resources.memory_bytes})
+    for one in resources.generic:
+        if one.discrete_resource_spec is not None:
+            amounts[one.discrete_resource_spec.kind] += one.discrete_resource_spec.value
+        if one.named_resource_spec is not None:
+            amounts[one.named_resource_spec.kind] += 1
+    return amounts
+
+
+def _list_host_ports(task: api.Task) -> list[tuple[int, int]]:
+    """Return the protocol and the number of each port that the task takes on its node."""
+    ports = task.endpoint.ports if task.endpoint else ()
+    return [
+        (port.protocol, port.published_port)
+        for port in ports
+        if port.publish_mode is api.PublishMode.HOST and port.published_port
+    ]

@@ -44,7 +44,7 @@ ELSEWHERE = {"fgd", "best-fit", "gpu-packing", "gpu-clustering"}
 
 @pytest.mark.parametrize("name", sorted(load_installed().strategies.keys() - ELSEWHERE))
 def test_every_shipped_strategy_conforms(name: str) -> None:
-    assert_conforms(name, cases=3, checks=sorted(CHECKS.keys() - {"hash-seed"}))
+    assert_conforms(name, cases=3, checks=sorted(CHECKS.keys() - {"hash-seed"}), strict=True)
 
 
 def test_no_shipped_strategy_depends_on_the_hash_seed() -> None:
@@ -101,14 +101,14 @@ def test_a_breach_that_is_meant_is_allowed() -> None:
     assert "allowed  all-placed: no task stays pending that fits on a node" in str(report)
 
 
-def test_an_error_of_several_checks_is_shown_once(tmp_path: Path) -> None:
-    """Also that of another process, which quotes it."""
+def test_an_exception_is_shown_once(tmp_path: Path) -> None:
     module = tmp_path / "moody.py"
     module.write_text("from swarmlab.plugin import hookimpl\n\n\n@hookimpl\ndef swarmlab_filter(nodes):\n    1 / 0\n")
     report = conformance("spread", [str(module)], cases=1)
     text = str(report)
     assert text.count("ZeroDivisionError") == 1
     assert all(result.check in text for result in report.results)
+    assert [result.check for result in report.results if result.broken] == ["contract"]
 
 
 @pytest.mark.parametrize(("statement", "warns"), [("values = Scores", True), ("return Scores", False)])
@@ -143,8 +143,8 @@ def test_a_report_names_every_check() -> None:
 @given(cases())
 def test_drawn_clusters_begin_with_room(case: Case) -> None:
     """Running tasks are added one by one, so no resource is exceeded at the start."""
-    accounting = NodeAccounting(case)
-    assert not [left for left in accounting._left if any(amount < 0 for amount in left.values())]
+    accounting = NodeAccounting(*case.to_objects())
+    assert not [left for left in accounting._left.values() if any(amount < 0 for amount in left.values())]
     tasks = case.desk(SPREAD).view.tasks()
     assert len(list(tasks)) == sum(wanted.count + sum(wanted.running) for wanted in case.services)
 

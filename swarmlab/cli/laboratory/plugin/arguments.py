@@ -5,7 +5,7 @@ import argparse
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.formats.notation.numbers import count
+from swarmlab.formats.notation.numbers import count, span
 
 
 def new_arguments(parser: Parser) -> None:
@@ -32,16 +32,23 @@ def new_arguments(parser: Parser) -> None:
 
 def check_arguments(parser: Parser) -> None:
     """For a check that fails, the smallest cluster that shows the fault is printed. A queue is tried on
-    small workloads of jobs. Moves that the rebalancer would refuse are listed as a warning.
+    small workloads of jobs. Moves that the rebalancer would refuse are listed as a warning. So is an error
+    on an unusual cluster, such as one without tasks, or with a node without CPUs.
+
+    With --scenario or --workload, the command runs that, and checks some of its states and random variations
+    of them. These keep your names, labels and usage.
+
+      swarmlab plugin check ./mine.py --scenario cluster.yml
     """
     parser.own_exits = {Exit.OK: "all checks passed", Exit.ERROR: "failure, or a check failed"}
     _subject(parser)
     parser.argument("subject", "NAME|FILE[:CLASS]", "strategy, plugin or queue", "?")
     parser.value("--queue", "NAME|FILE", "queue to check, also with the strategy or plugin that is named")
     parser.checks.append(_require_subject)
-    parser.value("--cases", "N", "number of random clusters for each check (default 60)", count)
-    parser.value("--seed", "N", "seed of the random clusters (default 0)", count)
+    parser.value("--cases", "N", "number of random clusters or variations for each check (default 60)", count)
+    parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.many("--allow", "CHECK", "check that may fail, such as all-placed; may be repeated")
+    parser.switch("--strict", "fail for an error on an unusual cluster, too")
     add_limits(parser)
     add_output(parser)
 
@@ -52,11 +59,18 @@ def _require_subject(options: argparse.Namespace) -> None:
 
 
 def trace_arguments(parser: Parser) -> None:
-    """One scheduling round and one rebalance plan run on the cluster."""
+    """One scheduling round and one rebalance plan run on a small cluster. With --scenario or --workload, the
+    command shows the calls of that whole run, each with its time.
+    """
     _subject(parser)
     parser.argument("subject", "NAME|FILE[:CLASS]", "strategy or plugin")
     parser.set_defaults(queue=None)
-    parser.value("--seed", "N", "use a random cluster with this seed (default: three equal nodes)", count)
+    parser.value(
+        "--seed", "N", "use a random cluster with this seed (default: three equal nodes), or run with it", count
+    )
+    parser.switch(
+        "--vary", "instead of the run, show one random variation of a state of it, as 'plugin check' has them"
+    )
     add_output(parser)
 
 
@@ -83,4 +97,28 @@ def reload_arguments(parser: Parser) -> None:
 
 def _subject(parser: Parser) -> None:
     parser.value("--strategy", "NAME|FILE:CLASS", "for a plugin or queue: strategy to use with it (default spread)")
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy, or PLUGIN.KEY=VALUE of a plugin; may be repeated")
+    parser.many(
+        "--set",
+        "KEY=VALUE",
+        "parameter of the strategy, PLUGIN.KEY=VALUE, or for a run rebalancer.KEY=VALUE; may be repeated",
+    )
+    parser.value("--scenario", "FILE", "scenario with your own cluster")
+    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/laboratory/workloads.md")
+    parser.value(
+        "--cluster", "NODES", "with --workload: machines, such as 10x16cpu/64GiB (default: those of the trace)"
+    )
+    parser.value(
+        "--horizon", "DURATION", "with --workload: end at this virtual time (default: the end of the trace)", span
+    )
+    parser.checks.append(_check_run_flags)
+
+
+def _check_run_flags(options: argparse.Namespace) -> None:
+    command = f"swarmlab plugin {'trace' if 'vary' in options else 'check'}"
+    if options.scenario and options.workload:
+        raise UsageError("--scenario and --workload cannot be combined", command)
+    for flag in ("cluster", "horizon"):
+        if getattr(options, flag) and not options.workload:
+            raise UsageError(f"--{flag} needs --workload", command)
+    if getattr(options, "vary", False) and not (options.scenario or options.workload):
+        raise UsageError("--vary needs --scenario or --workload", command)

@@ -5,7 +5,7 @@ import importlib.util
 import os
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -20,13 +20,14 @@ from swarmlab.cli.output.formats import print_line, show, show_data, show_names
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import limits_of
 from swarmlab.cli.strategy.commands import user_at_host
-from swarmlab.formats.notation.errors import CommandError
+from swarmlab.formats.notation.errors import CommandError, InvalidInput
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
     from swarmlab.plugin import Catalog
     from swarmlab.testing import Report
+    from swarmlab.testing.hook_calls import HookCall
 
 COLUMNS: tuple[Column[api.PluginInfo], ...] = (
     Column("NAME", lambda row: row.name),
@@ -107,23 +108,31 @@ def _run_checks(
     options: argparse.Namespace, strategy: str, plugins: Sequence[str], queue: str, catalog: "Catalog"
 ) -> "Report":
     """Return the checks of placements, or with a queue those of jobs. A plugin for simulated jobs gets both."""
+    from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
     from swarmlab.plugin import Host
     from swarmlab.testing.conformance import CASES, conformance
 
     parameters = labels("--set", options.set)
     cases = CASES if options.cases is None else options.cases
     settings: dict[str, Any] = {"cases": cases, "seed": options.seed or 0, "catalog": catalog}
-    hooks = Host.load(strategy, plugins, parameters, catalog=catalog).hooks if plugins and not queue else None
+    workload, horizon = _read_workload(options), api.format_duration(options.horizon or api.Duration(0))
+    if workload and queue:
+        raise api.InvalidSpec(
+            f"{queue} is a queue, whose checks have their own jobs; 'sim run --queue' runs it on yours"
+        )
+    own = {"strict": bool(options.strict), "workload": workload, "cluster": options.cluster or "", "horizon": horizon}
+    of_code = {key: text for key, text in parameters.items() if not (workload and key.startswith(SETTING_PREFIX))}
+    hooks = Host.load(strategy, plugins, of_code, catalog=catalog).hooks if plugins and not queue else None
     if not queue and not (hooks and (hooks.simulation_plugins or hooks.powers)):
-        return conformance(strategy, plugins, parameters, allow=options.allow, **settings)
+        return conformance(strategy, plugins, parameters, allow=options.allow, **settings, **own)
     from swarmlab.testing.job_conformance import JOB_CHECKS, job_conformance
 
     allowed = [name for name in options.allow if queue or name in JOB_CHECKS]
-    report = job_conformance(queue, strategy, plugins, parameters, allow=allowed, **settings)
+    report = job_conformance(queue, strategy, plugins, of_code, allow=allowed, **settings)
     if queue:
         return report
     others = [name for name in options.allow if name not in allowed]
-    placements = conformance(strategy, plugins, parameters, allow=others, **settings)
+    placements = conformance(strategy, plugins, parameters, allow=others, **settings, **own)
     return replace(placements, results=(*placements.results, *report.results))
 
 
@@ -140,20 +149,62 @@ def test(options: argparse.Namespace) -> int:
 
 
 def trace(options: argparse.Namespace) -> None:
-    """Show each call of a hook on a small cluster."""
-    from swarmlab.testing.hook_calls import trace_hook_calls
-
+    """Show each call of a hook on a small cluster, or in a run."""
+    calls: list[HookCall] = []
+    # The text appears at once, so that it has the calls before an error.
+    on_call = _print_call if options.output in ("table", "wide") else calls.append
     with _open_catalog(options, OWN_FILES) as catalog:
         strategy, plugins, queue = _subject_with_queue(options, catalog)
         if queue:
             raise api.InvalidSpec(
                 f"{queue} is a queue, and this command has no jobs; 'sim run --log' has its decisions"
             )
-        calls = trace_hook_calls(strategy, plugins, labels("--set", options.set), seed=options.seed, catalog=catalog)
-    if not show_data((call.hook for call in calls), calls, options.output):
-        for call in calls:
-            print(f"{call.hook} of {call.about}" if call.about else call.hook)
-            print(f"  {call.plugin}: {call.answer}")
+        _trace_calls(options, strategy, plugins, catalog, on_call)
+    show_data((call.hook for call in calls), calls, options.output)
+
+
+def _trace_calls(
+    options: argparse.Namespace,
+    strategy: str,
+    plugins: Sequence[str],
+    catalog: "Catalog",
+    on_call: Callable[["HookCall"], None],
+) -> None:
+    from swarmlab.testing.hook_calls import draw_variation, trace_case, trace_hook_calls, trace_run
+
+    parameters = labels("--set", options.set)
+    if not (workload := _read_workload(options)):
+        for call in trace_hook_calls(strategy, plugins, parameters, seed=options.seed, catalog=catalog):
+            on_call(call)
+        return
+    from swarmlab.testing.sampled_run import create_run
+
+    others = {"seed": options.seed or 0, "cluster": options.cluster or "", "horizon": options.horizon or 0}
+    run = create_run(workload, strategy, plugins, parameters, **others)
+    if options.vary:
+        case, host = draw_variation(run, catalog)
+        print_line(f"cluster: {case}", error=options.output not in ("table", "wide"))
+        trace_case(case, host, on_call)
+    else:
+        trace_run(run, catalog, on_call)
+
+
+def _print_call(call: "HookCall") -> None:
+    when = "" if call.seconds is None else f"at {api.format_duration(api.seconds(round(call.seconds, 1)))}: "
+    print_line(when + (f"{call.hook} of {call.about}" if call.about else call.hook))
+    print_line(f"  {call.plugin}: {call.answer}")
+
+
+def _read_workload(options: argparse.Namespace) -> str:
+    """Return the value of --scenario or --workload; empty without both. Raises InvalidInput, InvalidSpec."""
+    if not options.scenario:
+        return options.workload or ""
+    if not Path(options.scenario).is_file():
+        raise InvalidInput(f"{options.scenario}: no such file")
+    from swarmlab.sim import load_scenario
+
+    load_scenario(Path(options.scenario))  # It says what a stack or another kind of file lacks.
+    return str(options.scenario)
 
 
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
