@@ -19,6 +19,7 @@ from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.plugin import Group, Host, Ints
+from swarmlab.plugin.hosting.muting import call_muted
 from swarmlab.plugin.hosting.shortcuts import find_shortcuts, is_stateless
 from swarmlab.scheduling.facts.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.scheduling.scheduler import SchedulerColumns
@@ -119,6 +120,9 @@ class PackingEstimate:
 
     def _holds(self, machines: int, factor: float) -> bool:
         """Return whether `factor` times the tasks fit on this many machines."""
+        return call_muted(lambda: self._can_place(machines, factor))
+
+    def _can_place(self, machines: int, factor: float) -> bool:
         groups: list[Group] = []
         before = 0
         for group in self._groups:

@@ -32,7 +32,10 @@ from swarmlab.plugin.hosting.hook_implementations import (
     HookImplementations,
 )
 from swarmlab.plugin.hosting.measure_names import MeasureNames
+from swarmlab.plugin.hosting.muting import call_muted
+from swarmlab.plugin.hosting.plain_form import is_sample_size
 from swarmlab.plugin.hosting.plugin_notes import PluginNotes, is_shipped
+from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
@@ -270,6 +273,8 @@ class HookCalls:
         for one in functions:
             call = partial(_call_hook, one, arguments, check)
             is_own = not is_shipped(one.function)
+            if is_own and group is not None and is_sample_size(group):
+                call = partial(call_muted, call)
             if is_own or hook != "score":  # Shipped strategies read labels that a cluster need not have.
                 call = partial(self.plugin_notes.record, one.plugin, call)
             result = self.caller.call(
@@ -307,6 +312,8 @@ def _join_scores(results: Iterable[tuple[str, Scores]]) -> Iterable[Scores]:
 
 def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:
     """Call the implementation with the arguments that it takes. Return its validated result, if it has one."""
+    if "options" in hook.arguments:
+        arguments = {**arguments, "options": PluginOptions(arguments["options"], hook.plugin)}
     result = call_located(hook.function, *[arguments[name] for name in hook.arguments])
     if result is None:
         return None

@@ -244,7 +244,7 @@ def _to_queue(hook: HookFunction, plugin: object) -> HookFunction:
         return hook
     if not is_simulation_only(plugin) and (call := _find_resize(plugin)):
         raise PluginError(hook.plugin, "", f"{call} {NEEDS_DECLARATION}")
-    runner = QueueRunner(hook.function, hook.arguments, is_simulation_only=is_simulation_only(plugin))
+    runner = QueueRunner(hook.function, hook.arguments, hook.plugin, is_simulation_only=is_simulation_only(plugin))
     return HookFunction(hook.plugin, runner.run_turn, QUEUE_ARGUMENTS)
 
 

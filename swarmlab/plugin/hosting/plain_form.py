@@ -52,7 +52,7 @@ def list_arguments(function: Callable[..., Any]) -> tuple[str, ...]:
     return tuple(name for name, each in inspect.signature(function).parameters.items() if each.default is each.empty)
 
 
-def _is_sample_size(group: Group) -> bool:
+def is_sample_size(group: Group) -> bool:
     """Return whether the group only stands for a size of task, as for the metrics. Rules about tasks leave it out."""
     return not (group.service or group.service_name or group.arrived)
 
@@ -146,7 +146,7 @@ class PlainCalls:
 
     def filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals | None:
         """Refuse the nodes for which the function returns False. Its docstring is the reason."""
-        if "task" in self._names and _is_sample_size(group):
+        if "task" in self._names and is_sample_size(group):
             return None
         places, calls = self._list_calls(self._prepare(view, group, options=options))
         function = self._function
@@ -214,7 +214,7 @@ class PlainCalls:
 
     def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:
         """Return the terms for the service of the group."""
-        if _is_sample_size(group):
+        if is_sample_size(group):
             return None
         arguments = self._prepare(view, group, options=options)
         return self._call(

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from copy import copy
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from typing import Any, get_args
 
 import msgspec
@@ -54,7 +54,9 @@ from swarmlab.plugin.hosting.loading import (
     load_strategy_class,
     split_spec,
 )
+from swarmlab.plugin.hosting.muting import call_muted
 from swarmlab.plugin.hosting.plain_form import has_plain_form
+from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
@@ -185,7 +187,10 @@ class PluginServer(PluginConnection):
     def serve(self, call: Call) -> None:
         token = USED_NAMES.set(set())
         try:
-            super().serve(call)
+            if call.is_muted:
+                call_muted(partial(super().serve, call))
+            else:
+                super().serve(call)
         finally:
             USED_NAMES.reset(token)
 
@@ -199,11 +204,13 @@ class PluginServer(PluginConnection):
         if call.target in self._strategies:
             function = getattr(self._strategies[call.target], call.name)
             types, result = types_of(getattr(Strategy, call.name))
+            arguments = self.decode(call.arguments, types)
         else:
             hook = self._plugins[call.target][call.name]
             function = hook.function
             types, result = _hook_types(call.name, hook.arguments)
-        arguments = self.decode(call.arguments, types)
+            given = zip(hook.arguments, self.decode(call.arguments, types), strict=True)
+            arguments = [PluginOptions(value, hook.plugin) if name == "options" else value for name, value in given]
         before, self._rng = self._rng, None
         try:
             return validate_result(

@@ -16,6 +16,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Move, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.muting import IS_MUTED
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer
 from swarmlab.plugin.hosting.queues.pool import PoolLoop
 from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
@@ -62,6 +63,8 @@ class Call(msgspec.Struct, tag="call", array_like=True, frozen=True):
     released: tuple[int, ...] = ()
     #: {number of a view or node table: {member: value}}, which the call will probably read.
     values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
+    #: Whether the caller is within `call_muted`.
+    is_muted: bool = False
 
 
 class Answer(msgspec.Struct, tag="answer", array_like=True, frozen=True):
@@ -257,7 +260,9 @@ class PluginConnection(ABC):
         """
         released, self.released = tuple(self.released), []
         data = self.encode(arguments)
-        self._send(Call(target, name, data, self.seconds_left(), released, self.values_for(target, name)))
+        self._send(
+            Call(target, name, data, self.seconds_left(), released, self.values_for(target, name), IS_MUTED.get())
+        )
         while True:
             match self.receive():
                 case Call() as call:

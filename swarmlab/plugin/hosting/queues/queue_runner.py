@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
+from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, JobState, TurnUpdate
@@ -24,14 +25,15 @@ class QueueRunner(QueueState):
     Args:
         function: The implementation of `swarmlab_schedule`.
         arguments: Names of the arguments that it takes.
+        plugin: Name of its plugin.
         is_simulation_only: The declaration of its plugin.
     """
 
     def __init__(
-        self, function: Callable[..., Any], arguments: Sequence[str], *, is_simulation_only: bool = False
+        self, function: Callable[..., Any], arguments: Sequence[str], plugin: str, *, is_simulation_only: bool = False
     ) -> None:
         super().__init__(is_simulation_only=is_simulation_only)
-        self._function, self._arguments = function, arguments
+        self._function, self._arguments, self._plugin = function, arguments, plugin
         self._takes_only_turn = tuple(arguments) == ("turn",)
         self._quick_turns = 0
 
@@ -63,7 +65,7 @@ class QueueRunner(QueueState):
         if self._takes_only_turn:
             result = self._function(turn)
         else:
-            given = {"turn": turn, "options": options}
+            given = {"turn": turn, "options": PluginOptions(options, self._plugin)}
             result = self._function(*[given[name] for name in self._arguments])
         if result is not None:
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
