@@ -61,6 +61,8 @@ class ArmTraits(NamedTuple):
     plans_batches: bool = False
     #: Equal in arms that can differ only by their moves; empty for another version of the code.
     placing: tuple[object, ...] = ()
+    #: {file of a strategy: its `name`}, unless it is that of an installed one, from which it may derive.
+    names: Mapping[str, str] = {}
 
 
 class ConflictingSettings(api.InvalidSpec):
@@ -178,6 +180,7 @@ def prepare_arms(
     arms = name_arms(
         (replace(arm, is_site_model=own.is_site_model) for arm, own in zip(arms, traits, strict=True)),
         {name for own in traits for name in own.moving_plugins},
+        {spec: name for own in traits for spec, name in own.names.items()},
     )
     arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
     _check_move_settings(arms, traits, common, workloads)
@@ -229,6 +232,11 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
             aims=_read_aims(host),
             plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
             placing=_describe_placing(arm, host),
+            names={
+                spec: one.name
+                for one, spec in host.registry.started_strategies
+                if spec and one.name not in host.registry.catalog.strategies
+            },
         )
 
 

@@ -325,19 +325,27 @@ def is_about_site(arms: Sequence[Arm]) -> bool:
     return arms[0].is_site_model or any(arm.cluster for arm in arms)
 
 
-def name_arms(arms: Iterable[Arm], moving_plugins: Collection[str] = ()) -> tuple[Arm, ...]:
+def name_arms(
+    arms: Iterable[Arm], moving_plugins: Collection[str] = (), declared: Mapping[str, str] | None = None
+) -> tuple[Arm, ...]:
     """Name each arm uniquely: strategy, version, and the rebalancers, queues, clusters and settings that differ.
 
     If the strategies are equal and the queues are not, the queue stands in place of the strategy. So it does
     in a question about a site. Of the plugins only `moving_plugins` count, since scripts read the names of the others.
-    The titles have all plugins that differ, and the paths of files with equal names.
+    The titles have all plugins that differ, and the paths of files with equal names. They call a strategy by its
+    name in `declared`, which is {file of a strategy: its `name`}, unless something else has that name, too.
     """
     arms = tuple(arms)
     specs = {spec for arm in arms for spec in (arm.strategy, arm.rebalance, arm.queue, *arm.plugins)}
 
+    def to_declared(spec: str) -> str:
+        return (declared or {}).get(spec) or _short(spec)
+
     def shorten(spec: str) -> str:
-        equal = {other.removeprefix("./") for other in specs if _short(other) == _short(spec)}
-        return spec.removeprefix("./") if len(equal) > 1 else _short(spec)
+        for to_name in (to_declared, _short):
+            if len({other.removeprefix("./") for other in specs if to_name(other) == to_name(spec)}) == 1:
+                return to_name(spec)
+        return spec.removeprefix("./")
 
     names, titles = _list_names(arms, _short, moving_plugins), _list_names(arms, shorten, set(map(shorten, specs)))
     return tuple(

@@ -193,3 +193,16 @@ def test_arms_that_differ_in_plugins_keep_the_names_that_scripts_read() -> None:
     plugins = [("power",), ("power", "sleep"), ("./own/spare.py", "power", "speed")]
     arms = name_arms(Arm(strategy="spread", plugins=own) for own in plugins)
     assert [arm.name for arm in arms] == ["spread", "spread (2)", "spread (3)"]
+
+
+def test_readers_get_the_declared_name_of_a_strategy_unless_it_is_ambiguous() -> None:
+    declared = {"./a.py:MostFree": "most-free", "./b.py:Base": "mine", "./b.py:Derived": "mine", "./c.py": "mover"}
+    arms = [Arm(strategy=spec) for spec in list(declared)[:3]]
+    arms += [replace(arms[0], ref="main"), replace(arms[0], rebalance="./c.py")]
+    assert [(arm.name, arm.label) for arm in name_arms(arms, (), declared)] == [
+        ("MostFree", "most-free"),
+        ("Base", "Base"),
+        ("Derived", "Derived"),
+        ("MostFree@main", "most-free@main"),
+        ("MostFree + c", "most-free + mover"),
+    ]
