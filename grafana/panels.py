@@ -3,6 +3,7 @@
 In a query, `@` stands for the matcher of the selected cluster: `swarmlab_nodes{@,state="ready"}`.
 """
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypeVar
@@ -72,7 +73,7 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 Steps = Sequence[tuple[float | None, str]]
 PLAIN: Steps = ((None, "text"),)
 GOOD_AT_ZERO: Steps = ((None, "green"), (1, "red"))
-#: Colours of a node's load: grey if idle, shades of blue, and red from 100 % on.
+#: Colours of a node's load: grey if idle, shades of blue, and red above 100 %, as `overloaded_time` counts.
 _LOAD_STEPS: Steps = (
     (None, "#d9d9d9"),
     (0.01, "#c0e0f7"),
@@ -80,7 +81,7 @@ _LOAD_STEPS: Steps = (
     (0.4, "#5ba3d9"),
     (0.6, "#3580c2"),
     (0.8, "#1a5fa8"),
-    (1, "red"),
+    (math.nextafter(1, 2), "red"),
 )
 
 #: Most steps of a picture of arms. A stored run has more samples, so that each step has one.
@@ -132,7 +133,10 @@ def lines(
 
 
 def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1, low: float | None = 0) -> timeseries.Panel:
-    """Return a graph with a line for each arm. Their order gives them the same colours in all graphs."""
+    """Return a graph with a line for each arm. Their order gives them the same colours in all graphs.
+
+    The legend has no figures: those of one seed would look like the verdict's, and differ from them.
+    """
     return (
         lines(title, about, "short", (expr, "{{title}}"), low=low)
         .line_width(2)
@@ -141,9 +145,14 @@ def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1, low: fl
         .line_interpolation(LineInterpolation.STEP_AFTER)
         .show_points(VisibilityMode.NEVER)
         .max_data_points(_COLUMNS)
-        .legend(_legend(LegendDisplayMode.TABLE, "mean", "lastNotNull"))
+        .legend(_legend(LegendDisplayMode.LIST))
         .override_by_regexp(r".* \(baseline\)(, in %)?", [fixed_colour("#8e8e8e")])
     )
+
+
+def with_means(panel: timeseries.Panel) -> timeseries.Panel:
+    """Return the graph with the mean and the last value of each line in its legend."""
+    return panel.legend(_legend(LegendDisplayMode.TABLE, "mean", "lastNotNull"))
 
 
 def number(
@@ -250,8 +259,8 @@ def node_loads(title: str, about: str, expr: str) -> statetimeline.Panel:
 
 
 def without_overload(reserved: str) -> str:
-    """Return reserved shares for `node_loads`. A node that is reserved in full is not overloaded."""
-    return f"clamp_max({reserved}, 0.9999)"
+    """Return reserved shares for `node_loads`. Reservations are no overload, even above 100 %."""
+    return f"clamp_max({reserved}, 1)"
 
 
 def node_histogram(title: str, about: str, expr: str) -> histogram.Panel:

@@ -99,8 +99,8 @@ def loads(scope: str) -> statetimeline.Panel:
     is_reservation = f"({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Reservation')})"
     expr = any_of(shares("usage"), without_overload(shares("reservation")), f"{nothing} and on () {is_reservation}")
     about = (
-        "A row for each node, in per cent of its CPU or its memory, whichever is fuller. Red is overload: a usage of "
-        "100 % or more. A node that is away, or has no sample, has a gap."
+        "A row for each node, in per cent of its CPU or its memory, whichever is fuller. Red is overload: a usage "
+        "above 100 %. A node that is away, or has no sample, has a gap."
     )
     panel = node_loads("$load on each node: $arm", about, f"{expr} and {node_tasks(f'{scope},{THIS}')}")
     return repeated(panel.no_value("This arm has no such samples. Choose another load at the top."), "arm")

@@ -50,7 +50,7 @@ def _network_troubles(causes: str, colour: Colour) -> str:
 
 def _used(resource: str) -> statetimeline.Panel:
     shares = f'max by (hostname) (swarmlab_node_used_ratio{{@,resource="{resource.lower()}"}})'
-    about = "The share of each node that its tasks use. Red is overload: 100 % or more."
+    about = "The share of each node that its tasks use. Red is overload: above 100 %."
     return node_loads(f"Used {resource} of each node", about, shares).height(7).no_value(_NOT_MEASURED)
 
 

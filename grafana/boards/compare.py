@@ -67,6 +67,8 @@ _CELLS: list[tuple[str, str, str, Colour]] = [
     *(("yes", verdict, verdict, colour) for verdict, colour in _VERDICTS.items()),
     *(("no", verdict, f"{verdict}, does not count", "text") for verdict in _VERDICTS if verdict != "failed"),
 ]
+#: The cell after these, for further moves that do not decide.
+_PRICE: tuple[str, Colour] = ("the price", "text")
 _MEASURE_POSITION = "swarmlab_experiment_measure_position"
 #: Columns of the scorecard: a mean, and the ends of its interval.
 _CHANGE = ("Relative change", "Interval from", "Interval to")
@@ -105,11 +107,11 @@ def create_board() -> Dashboard:
         .annotation(annotation("Nodes that leave", _node_events(leave=True), "red"))
         .annotation(annotation("Nodes that come", _node_events(leave=False), "blue"))
         .with_panel(verdict(*_unjudged_sentences()))
+        .with_panel(conditions())
         .with_panel(repeated(_judged_over_time(), "measure").max_per_row(4))
         .with_panel(scorecard(_unjudged_cells()))
         .with_panel(loads(RUN))
         .with_panel(placements(RUN))
-        .with_panel(conditions())
         .with_panel(empty_nodes(RUN))
         .with_panel(all_verdicts())
         .with_row(Row("At the end"))
@@ -219,10 +221,10 @@ def verdict(*unjudged: str) -> stat.Panel:
 
 
 def conditions() -> stat.Panel:
-    """Return the panel that says what was run."""
+    """Return the panel that names the aim, and says what was run."""
     return sentences(
-        "How sure",
-        "The confidence of the verdict and of the intervals, and what was run.",
+        "How it was judged",
+        "The aim, unless you have named it; the confidence of the verdict and of the intervals; and what was run.",
         first_of(
             sentence(stored(_INFO, RUN), "text", "$1", "conditions"),
             sentence(
@@ -232,6 +234,7 @@ def conditions() -> stat.Panel:
             ),
             sentence(ALWAYS, "text", "A stored run appears a few seconds after its command has ended."),
         ),
+        size=14,
     )
 
 
@@ -284,6 +287,9 @@ def _judged_cells() -> str:
         "0 * " + stored(_MEASURE_POSITION, f'{RUN},judged="{counts}",verdict="{verdict}"') + f" + {value}"
         for value, (counts, verdict, _, _) in enumerate(_CELLS)
     )
+    price = (
+        "0 * " + stored(_MEASURE_POSITION, f'{RUN},measure="moves",judged="no",verdict="worse"') + f" + {len(_CELLS)}"
+    )
     amounts = any_of(
         column(f"0 * {positions} + on (measure) group_left () {baseline}", "Baseline"),
         column(f"0 * {positions} + on (arm, measure) group_left () {outcomes}", "Candidate"),
@@ -295,7 +301,7 @@ def _judged_cells() -> str:
     factors = any_of("0 * " + stored(_MEASURE_POSITION, f'{RUN},percent="yes"') + " + 100", f"0 * {positions} + 1")
     values = any_of(
         column(positions, "Position"),
-        column(any_of(*verdicts), "Verdict"),
+        column(any_of(price, *verdicts), "Verdict"),
         f"{amounts} * {row} group_left () {factors}",
         bounds(any_of(ratios, figures("share")), *_CHANGE),
     )
@@ -338,7 +344,7 @@ def scorecard(unjudged: str) -> table.Panel:
         ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
     ).height(6)
     return (
-        _with_verdicts(panel, [(text, colour) for _, _, text, colour in _CELLS])
+        _with_verdicts(panel, [*((text, colour) for _, _, text, colour in _CELLS), _PRICE])
         .override_by_name("Measure", [setting("custom.minWidth", 260), _WRAPPED])
         .override_by_regexp("Baseline|Candidate|Cand[.] .*|Diff.*", [setting("custom.width", 94)])
         .override_by_regexp("Interval .*", [setting("custom.width", 108)])
@@ -387,8 +393,9 @@ def _judged_over_time() -> timeseries.Panel:
     )
     shares = with_label(f"{values} and on () {is_share}", "title", "$1, in %", "title")
     about = (
-        "A judged measure in which the arms differ, the deciding one first. A metric of the whole run is a level line. "
-        "Without a verdict: overload and the measures of plugins, or else packing."
+        "A judged measure in which the arms differ, at the first seed, the deciding one first. A metric of the whole "
+        "run is a level line at its mean over all seeds. Without a verdict: overload and the measures of plugins, "
+        "or else packing."
     )
     panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01, None).axis_soft_min(0)
     return panel.override_by_regexp(".*, in %", [setting("unit", "percentunit")])

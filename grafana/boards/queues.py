@@ -25,11 +25,11 @@ def create_board() -> Dashboard:
     return (
         board("queues", "Compare queues", about, variables, "")
         .with_panel(verdict(alone))
+        .with_panel(conditions())
         .with_panel(
             over_time("wait_seconds_mean", "Of all jobs that have started until then.", "Mean wait so far").unit("s")
         )
         .with_panel(over_time("jobs_waiting", "Jobs that wait, also after a preemption.", "Length of the queue"))
-        .with_panel(conditions())
         .with_panel(scorecard(_whole_run_cells()).height(8))
         .with_row(Row("Waits"))
         .with_panel(_wait_statistics())
@@ -77,8 +77,8 @@ def _wait_statistics() -> table.Panel:
     of_baseline = f"({recorded} and on (arm) {stored('swarmlab_arm_position', RUN)} == 0)"
     rows = any_of(with_label(simulated, "row", "$1", "title"), with_label(of_baseline, "row", "recorded in the log"))
     panel = matrix(
-        "Waits",
-        "Time from the arrival to the first start, of the jobs that have started at the first seed.",
+        "Waits at the first seed",
+        "Time from the arrival to the first start, of the jobs that have started. The verdict is about all seeds.",
         with_label(rows, "column", "$1", "statistic"),
         "Arm",
         ["mean", *WAIT_QUANTILES],

@@ -7,6 +7,7 @@ from panels import (
     lines,
     number,
     steps_by_arm,
+    with_means,
 )
 from promql import IS_SCRAPED, sentence
 
@@ -77,10 +78,12 @@ def create_board() -> Dashboard:
         .with_panel(loads(_LIVE))
         .with_row(Row("Over time"))
         .with_panel(
-            steps_by_arm(
-                "Imbalance: live and shadow",
-                "Variation of the number of tasks on nodes, in the live cluster and in that of each shadow.",
-                f"max by (title) ({_IMBALANCE})",
+            with_means(
+                steps_by_arm(
+                    "Imbalance: live and shadow",
+                    "Variation of the number of tasks on nodes, in the live cluster and in that of each shadow.",
+                    f"max by (title) ({_IMBALANCE})",
+                )
             )
         )
         .with_panel(

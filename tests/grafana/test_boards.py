@@ -68,6 +68,21 @@ def test_each_panel_has_a_title_and_a_description(name: str) -> None:
             assert set(re.findall(r"\$\{?([a-z]\w*)", target["expr"])) <= variables.keys(), panel["title"]
 
 
+@pytest.mark.parametrize("name", ["compare", "queues"])
+def test_no_legend_has_figures_of_one_seed_beside_those_of_the_verdict(name: str) -> None:
+    legends = [panel["options"]["legend"] for panel in panels(BOARDS[name]) if panel["type"] == "timeseries"]
+    assert legends
+    assert not any(legend["calcs"] for legend in legends)
+
+
+def test_a_node_that_is_exactly_full_is_not_red() -> None:
+    loads = [panel for board in BOARDS.values() for panel in panels(board) if panel["type"] == "state-timeline"]
+    assert loads
+    for panel in loads:
+        red = panel["fieldConfig"]["defaults"]["thresholds"]["steps"][-1]
+        assert (red["color"], 1 < red["value"] < 1 + 1e-12) == ("red", True)
+
+
 def known(name: str) -> Series | None:
     """Return the catalogue's series with that name."""
     if name in CATALOGUE:

@@ -75,7 +75,7 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
         assert board.options["measure"] == ["packing"]
         sentences = " ".join(comparison[key] for key in ("summary", "first_difference", "wait_cause"))
         assert board.colours("Verdict") == {sentences: "green"}
-        [conditions] = board.last("How sure")
+        [conditions] = board.last("How it was judged")
         assert re.search("95 % confidence.*6 seeds", conditions)
         rows = {re.split(r"[ ,]", row)[1]: cells for row, cells in board.cells("Scorecard").items()}
         assert rows["packing"]["Position"] == 0
@@ -133,6 +133,17 @@ def test_a_scenario_shows_the_node_that_stays_empty(
 
 
 @needs_prometheus
+def test_the_board_names_the_aim_once_and_the_price(tmp_path: Path) -> None:
+    link = store(*AB, "--candidate=rebalance", "--candidate=spread", "--workload", REJOIN)
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        texts = [*board.last("Verdict"), *board.last("How it was judged")]
+        [moves] = [cells for row, cells in board.cells("Scorecard").items() if row.startswith("rebalance: moves")]
+    assert " ".join(texts).count("The aim is assumed") == 1
+    assert verdict_of(board, "Scorecard", moves) == "the price"
+
+
+@needs_prometheus
 def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
     Path("bad.py").write_text(
         "from swarmlab.plugin import Strategy\n"
@@ -147,7 +158,7 @@ def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
     with compose_prometheus(tmp_path) as server:
         board = OpenBoard.of_link(server, re.findall(r"http://\S+", result.out)[0])
         (failed, red), (worse, also_red), (rest, _) = board.colours("Verdict").items()
-        assert failed.startswith("Bad failed at 6 seeds. ")
+        assert failed.startswith("bad failed at 6 seeds. ")
         assert worse.startswith("spread is worse than random")
         assert red == also_red == "red"
         assert rest.startswith("There are 2 more candidates, none worse than these.")
@@ -200,7 +211,7 @@ def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
     stored.write_text(stored.read_text().replace('"w4"', '"(max)"'))
     with compose_prometheus(tmp_path) as server:
         board = OpenBoard.of_link(server, link)
-        assert r"on caf\udce9.yml;" in next(iter(board.last("How sure")))
+        assert r"on caf\udce9.yml;" in next(iter(board.last("How it was judged")))
         rows = board.series("Tasks on each node: spread (baseline)")
     assert [row.last for row in rows if row.legend == "(max)"] == [4, 0]
 
@@ -289,7 +300,7 @@ def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
     with compose_prometheus(tmp_path) as server:
         assert open_link(server, alone).cells("Scorecard")["wait_seconds_mean"] == {"spread fcfs": 600}
         board = open_link(server, link)
-        means = {row: cells["mean"] for row, cells in board.cells("Waits").items()}
+        means = {row: cells["mean"] for row, cells in board.cells("Waits at the first seed").items()}
         assert means == {"fcfs (baseline)": 600, "easy": 300, "recorded in the log": 300}
         shares = board.last("Jobs by their wait: easy")
         assert list(shares.items()) == [("no wait", 0.5), ("10 min to 1 h", 0.25), ("never started", 0.25)]
@@ -385,7 +396,7 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
         assert board.options["load"] == ["Usage", "Reservation"]
         assert sorted(board.last("Usage on each node: binpack").values()) == [0, 1.5]
         assert sorted(board.colours("Usage on each node: binpack").values()) == ["#d9d9d9", "red"]
-        assert list(board.panels)[:4] == ["Verdict", "cold", "whole", "Scorecard"]
+        assert list(board.panels)[:5] == ["Verdict", "How it was judged", "cold", "whole", "Scorecard"]
         assert (board.last("cold")["binpack"], board.last("whole")["whole run: binpack"]) == (-2, 7)
 
 

@@ -5,6 +5,7 @@ Pages do without matplotlib, since importing it and drawing a report takes longe
 
 import math
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -17,6 +18,8 @@ ARMS = ("#7a869a", "#e0701a", "#1a9e96", "#9067d9", "#d1487a", "#8a9a1a")
 
 #: Kinds of lines and of points, as matplotlib names them; "area" is a translucent polygon.
 MarkStyle = Literal["-", "--", "-.", ":", "o", "<", ">", "area"]
+#: Styles of lines, for print without colours.
+LINE_STYLES: tuple[MarkStyle, ...] = ("-", "--", "-.", ":")
 
 
 class ChartMark(NamedTuple):
@@ -73,3 +76,25 @@ def number_axis(low: float, high: float, label: str = "") -> ChartAxis:
     step = next(factor * power for factor in (1, 2, 5, 10, 20) if 6 * factor * power >= high - low)
     values = [number * step for number in range(math.ceil(low / step), math.floor(high / step) + 1)]
     return ChartAxis(low, high, {value: f"{value:,.12g}" for value in values}, label)
+
+
+def shorten_label(name: str, most: int) -> str:
+    """Return the name, or its end if it has more than `most` characters."""
+    return name if len(name) <= most else f"...{name[3 - most :]}"
+
+
+def category_axis(names: Sequence[str], label: str = "") -> ChartAxis:
+    """Return an axis with the names at 0, 1 and so on."""
+    return ChartAxis(-0.5, len(names) - 0.5, dict(enumerate(_shorten_all(names, 24))), label)
+
+
+def _shorten_all(names: Sequence[str], most: int) -> list[str]:
+    """Return short labels that differ: the ends of the names, else where they begin to differ, else with numbers."""
+    common = sum(1 for _ in takewhile(lambda letters: len(set(letters)) == 1, zip(*names, strict=False)))
+    start = max(0, common - most // 3)
+    middles = ["..." * bool(start) + name[start:] for name in names]
+    middles = [text if len(text) <= most else f"{text[: most - 3]}..." for text in middles]
+    for labels in [shorten_label(name, most) for name in names], middles:
+        if len(set(labels)) == len(names):
+            return labels
+    return [f"{number}: {text}" for number, text in enumerate(middles, 1)]

@@ -12,6 +12,7 @@ from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import run_charts
+from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_svg
 from swarmlab.laboratory.reports.gantt import gantt_html
@@ -27,6 +28,7 @@ from swarmlab.laboratory.reports.report_text import (
     largest_groups,
     reader_notes,
 )
+from swarmlab.laboratory.reports.sweep_charts import sweep_curves
 
 if TYPE_CHECKING:
     from swarmlab.serving.page import Scene
@@ -80,32 +82,37 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         outcomes: {arm: {seed: result}}
         scene: What the picture plays, or why there is none.
     """
-    return to_document(f"{_title(report)}: {report.verdict}", _body(report, outcomes, scene))
+    title = f"{_title(report)}: {report.verdict}"
+    if len(report.comparisons) == 1:
+        return to_document(title, _body(report, outcomes, scene))
+    return to_document(title, _body(without_aims(report), outcomes, scene, _overview([report], [""])))
 
 
 def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
-    """Return the page of several workloads: their judged metrics, then each report without its playable picture."""
-    title, rows = f"{_title(sweep.reports[0].for_readers())} on {len(sweep.reports)} workloads", sweep.rows
+    """Return the page of several workloads: their curves and metrics, then each report without its playable picture."""
+    title = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads"
+    reports = [without_aims(report) for report in sweep.reports]
     cells = "".join(
-        f"<tr><td>{escape(effect.metric)}<td class=name>{escape(candidate)}"
-        f"<td class=name>{escape(workload)}{_figures(effect)}"
-        for workload, candidate, effect in rows
+        f"<tr><td>{escape(row.effect.metric)}<td class=name>{escape(row.candidate)}"
+        f"<td class=name>{escape(row.workload)}{_figures(row.effect, row.verdict)}"
+        for row in sweep.rows
     )
     body = [
         f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
         *(
             f"<p>On {escape(name)}: {'<br>'.join(map(escape, summary_lines(comparison)))}</p>"
-            for name, report in zip(sweep.workloads, sweep.reports, strict=True)
+            for name, report in zip(sweep.workloads, reports, strict=True)
             for comparison in report.comparisons
             if comparison.caveats
         ),
         "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
-        _plot(run_charts.sweep_charts(sweep)),
+        *_overview(sweep.reports, sweep.workloads),
+        "<h2>Each workload</h2>",
         f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",
     ]
-    for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
+    for name, report, runs in zip(sweep.workloads, reports, outcomes, strict=True):
         summary = f"<summary>{escape(name)}: {_verdict_html(report.verdict)}</summary>"
-        body += [f"<details>{summary}", *_body(report.for_readers(), runs, ""), "</details>"]
+        body += [f"<details>{summary}", *_body(report, runs, ""), "</details>"]
     return to_document(f"{title}: {sweep.verdict}", body)
 
 
@@ -119,6 +126,17 @@ def jobs_html(runs: Mapping[str, RunResult]) -> str:
 def _title(report: TrialReport) -> str:
     names = [comparison.candidate for comparison in report.comparisons]
     return f"{f'{len(names)} candidates' if len(names) > 3 else ' and '.join(names)} against {report.plan.arms[0].name}"
+
+
+def _overview(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
+    """Return what several comparisons share: the sentences about their aim, and the curves of a sweep."""
+    parts = [f"<p>{escape(line)}</p>" for line in aim_lines(reports, workloads)]
+    note = (
+        "<p class=note>Points are means over the seeds. Bars are the intervals of their distance from the baseline.</p>"
+    )
+    for place, (title, grid) in enumerate(one for one in sweep_curves(reports, workloads) if one.grid.charts):
+        parts += [f"<h2>{escape(title)}</h2>", "" if place else note, _plot(grid)]
+    return parts
 
 
 def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
@@ -139,9 +157,14 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
     return parts
 
 
-def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str") -> list[str]:
+def _body(
+    report: TrialReport,
+    outcomes: Mapping[str, Mapping[int, RunResult]],
+    scene: "Scene | str",
+    overview: Sequence[str] = (),
+) -> list[str]:
     heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
-    sentences = [escape(line) for comparison in report.comparisons for line in summary_lines(comparison)]
+    sentences = [escape(line) for line in verdict_lines(report)]
     one = len(report.comparisons) == 1
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
@@ -149,6 +172,7 @@ def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], 
     body = [
         f"<p{' class=worse' * bool(gap.objection)}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
         f"<h1>{sentences[0] if one else heading}</h1>",
+        *overview,
         *(f"<p>{sentence}</p>" for sentence in (sentences[1:] if one else sentences)),
         *(_waits(report, comparison) for comparison in report.comparisons if comparison.waits),
         *top,
@@ -202,8 +226,8 @@ def _picture(scene: "Scene | str") -> str:
     document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")
     names = " and ".join(panel.strategy for panel in scene.panels)
     return (
-        f"<iframe class=scene sandbox=allow-scripts title=\"{escape(names)}\" srcdoc='{document}'></iframe>\n"
-        f"<p class=note>{escape(scene.name)}</p>"
+        f"<p class=note>{escape(scene.name)} The figures in this picture are of that seed alone.</p>\n"
+        f"<iframe class=scene sandbox=allow-scripts title=\"{escape(names)}\" srcdoc='{document}'></iframe>"
     )
 
 
@@ -257,10 +281,10 @@ def _table(effects: Sequence[MetricChange]) -> str:
     return f"<div class=table><table><tr><th>metric<th>better{_FIGURES}\n{rows}</table></div>"
 
 
-def _figures(effect: MetricChange) -> str:
-    """Return the cells below `_FIGURES`."""
+def _figures(effect: MetricChange, verdict: str = "") -> str:
+    """Return the cells below `_FIGURES`. `verdict` replaces that of the metric."""
     texts = (format_number(effect.baseline), format_number(effect.candidate), escape(format_change(effect)))
-    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
+    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(verdict or effect.verdict)}"
 
 
 def _plot(grid: ChartGrid) -> str:

@@ -1,12 +1,14 @@
 """JUnit XML report: a suite for each candidate, a test for each judged metric or gate."""
 
 import re
+from collections.abc import Sequence
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.report_text import (
     comparison_heading,
     describe_conditions,
@@ -19,8 +21,13 @@ from swarmlab.laboratory.reports.report_text import (
 _FORBIDDEN = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def junit_report(*reports: TrialReport) -> str:
-    """Return the report: worse metrics and failed gates fail, inconclusive ones are skipped, failed runs are errors."""
+def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
+    """Return the report: worse metrics and failed gates fail, inconclusive ones are skipped, failed runs are errors.
+
+    The first suite has the property "aim" for all. `workloads` are short names of the reports' workloads.
+    """
+    workloads = workloads or [report.plan.setting.workload for report in reports]
+    aims = " ".join(aim_lines([report.for_readers() for report in reports], workloads))
     root = Element("testsuites", name="swarmlab ab")
     for report, comparison in [(one, each) for one in reports for each in one.comparisons]:
         setting = report.plan.setting
@@ -30,8 +37,8 @@ def junit_report(*reports: TrialReport) -> str:
         if report.replay is not None:
             SubElement(properties, "property", name="replay", value=report.replay.describe())
         SubElement(properties, "property", name="summary", value=_clean(comparison.summary))
-        if comparison.aim_summary:
-            SubElement(properties, "property", name="aim", value=_clean(comparison.aim_summary))
+        if aims and len(root) == 1:
+            SubElement(properties, "property", name="aim", value=_clean(aims))
         SubElement(properties, "property", name="conditions", value=_clean(describe_conditions(report)))
         SubElement(properties, "property", name="verdict", value=comparison.verdict)
         for wait in comparison.waits:

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.summary import summary_lines
+from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     describe_arm,
@@ -26,6 +27,8 @@ MARKER = "<!-- swarmlab-ab -->"
 LIMIT = 65_536 - 256
 #: Maximum number of failures that are listed.
 FAILURES = 10
+#: The same for the lines about the aims of a sweep.
+_AIM_LINES = 10
 SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "kept": "✅", "failed": "❌"}
 
 
@@ -38,18 +41,22 @@ def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
     return text.encode(errors="backslashreplace")[: limit - 5].decode(errors="ignore") + " ...\n"
 
 
-def markdown_of_all(reports: Sequence[TrialReport]) -> str:
-    """Return the reports of several workloads as one comment."""
-    first, *others = (markdown_of(report, LIMIT // len(reports)) for report in reports)
-    return "".join([first, *(text.removeprefix(MARKER) for text in others)])
+def markdown_of_sweep(sweep: SweepReport) -> str:
+    """Return the reports of several workloads as one comment, below their verdict and their aim."""
+    sign = _sign(sweep.verdict, *(one for report in sweep.reports for one in report.comparisons))
+    lines = [MARKER, f"## {sign} {len(sweep.reports)} workloads: {sweep.verdict}", ""]
+    for line in aim_lines(sweep.reports, sweep.workloads)[:_AIM_LINES]:
+        lines += [_escaped(line[:1000]), ""]
+    head = "\n".join(lines)
+    limit = (LIMIT - len(head.encode(errors="backslashreplace"))) // len(sweep.reports)
+    return head + "".join(markdown_of(without_aims(report), limit).removeprefix(MARKER) for report in sweep.reports)
 
 
 def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     lines = [MARKER, f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}", ""]
     lines += [report.replay.describe(), ""] if report.replay else []
-    for comparison in report.comparisons:
-        for line in summary_lines(comparison):
-            lines += [_escaped(line[:1000]), ""]
+    for line in verdict_lines(report):
+        lines += [_escaped(line[:1000]), ""]
     lines += [_code(describe_conditions(report)), ""]
     for comparison in report.comparisons:
         if len(report.comparisons) > 1:

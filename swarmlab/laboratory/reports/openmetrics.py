@@ -16,6 +16,7 @@ from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
 from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.report_text import (
     describe_conditions,
     largest_groups,
@@ -129,12 +130,14 @@ def _add_cluster(run: RunSeries, arm: str, samples: Mapping[float, ArmSample], r
 
 
 def _conditions(report: TrialReport, seed: int | None) -> str:
-    """Return how sure the verdicts are, and what was run."""
+    """Return the aim, how sure the verdicts are, and what was run."""
     sure = f"{100 * report.plan.rules.confidence:g} % confidence"
     if report.plan.same_tasks:
         sure += " for these recorded tasks alone" + ", so there are no intervals" * (not report.plan.has_intervals)
-    pictures = "" if seed is None else f" The pictures show seed {seed}."
-    return f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"
+    pictures = "" if seed is None else f" The pictures show seed {seed} alone."
+    return " ".join(
+        [*aim_lines([report.for_readers()]), f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"]
+    )
 
 
 class _ScorecardRow(NamedTuple):
@@ -194,7 +197,7 @@ def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
     failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]
     gap = [report.replay.describe()] if report.replay else []
     why = comparison.explanations if len(report.comparisons) == 1 else []  # The panel has no room for more.
-    sentences = [*failures, *gap, comparison.summary, comparison.aim_summary, *why]
+    sentences = [*failures, *gap, comparison.summary, *why]
     return "failed" if failed else comparison.verdict, " ".join(filter(None, sentences))
 
 

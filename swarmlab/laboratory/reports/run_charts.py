@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import takewhile
 from typing import NamedTuple
 
 import numpy as np
@@ -12,7 +11,6 @@ from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
-from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -20,19 +18,19 @@ from swarmlab.laboratory.reports.chart import (
     ARMS,
     FAINT,
     INK,
+    LINE_STYLES,
     Chart,
     ChartAxis,
     ChartGrid,
     ChartMark,
-    MarkStyle,
+    category_axis,
     number_axis,
+    shorten_label,
 )
 
 VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
 #: Maximum number of metrics with a chart of their own, of named nodes in a heat map, and of steps of a distribution.
 _METRICS, _NAMED_NODES, _STEPS = 12, 12, 1000
-#: Styles of lines, for print without colours.
-_LINES: tuple[MarkStyle, ...] = ("-", "--", "-.", ":")
 #: {seconds: label on an axis of waits}
 _WAITS = {0: "0", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "1 d", 864_000: "10 d"}
 #: Colours of a heat map, from no task to the most.
@@ -100,7 +98,7 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]], panels: Sequence[P
         names = [name for name in _series_of(panel, every_run[0]) if _has_values(arms, [name])]
         marks: list[ChartMark] = []
         for place, (arm, runs) in enumerate(arms.items()):
-            for style, name in zip(_LINES, names, strict=False):
+            for style, name in zip(LINE_STYLES, names, strict=False):
                 label = " ".join(filter(None, [arm if len(arms) > 1 else "", _resource(name, panel)]))
                 line = ChartMark((), (), _colour(place if len(arms) > 1 else 1), style, label)
                 marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
@@ -152,8 +150,8 @@ def heat_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
 def usage_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
     """Return the used share of each node over time, for the runs whose samples have usage."""
     legend = [
-        *(_to_legend(share, f"{100 * share:g} %") for share in (0, 0.5, 0.99)),
-        ChartMark((), (), OVERLOAD_COLOUR, label="100 % or more", width=8),
+        *(_to_legend(share, f"{100 * share:g} %") for share in (0, 0.5, 1)),
+        ChartMark((), (), OVERLOAD_COLOUR, label="above 100 %", width=8),
         ChartMark((), (), FAINT, label="no sample", width=8),
     ]
     charts = []
@@ -162,7 +160,7 @@ def usage_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
         if names := list(dict.fromkeys(name for sample in samples for name in sample)):
             shares = np.array([[sample.get(name, -1.0) for sample in samples] for name in names])
             image = _to_blues(shares)
-            for cells, colour in (shares >= 1, OVERLOAD_COLOUR), (shares < 0, FAINT):
+            for cells, colour in (shares > 1, OVERLOAD_COLOUR), (shares < 0, FAINT):
                 image[cells] = tuple(bytes.fromhex(colour[1:]))
             charts.append(_node_chart(arm, run, names, image, legend))
     return _node_grid(charts)
@@ -183,7 +181,7 @@ def _node_chart(
     """Return a heat map. The image has a row for each of the nodes' names."""
     rows = sorted(range(len(names)), key=lambda row: natural_sort_key(names[row]))
     named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
-    nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: _shorten(names[rows[row]], 16) for row in named})
+    nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: shorten_label(names[rows[row]], 16) for row in named})
     unit, word = time_scale(run)
     return Chart(arm, number_axis(0, run.at[-1] / unit, f"virtual time in {word}"), nodes, legend, image[rows])
 
@@ -231,7 +229,7 @@ def seed_charts(comparison: Comparison, arms: Mapping[str, Mapping[int, RunResul
         for place, values in enumerate(zip(*pairs, strict=True)):
             marks.append(ChartMark([place] * len(values), values, ARMS[place], "o"))
             marks.append(ChartMark((place - 0.18, place + 0.18), [sum(values) / len(values)] * 2, INK))
-        charts.append(Chart(name, _category_axis(["baseline", "candidate"]), _value_axis(marks), marks))
+        charts.append(Chart(name, category_axis(["baseline", "candidate"]), _value_axis(marks), marks))
     return ChartGrid(charts, 2.3, min(4, len(charts)) or 1)
 
 
@@ -241,7 +239,9 @@ def wait_chart(arms: Mapping[str, Sequence[RunResult]], width: float = 9.0) -> C
     for place, (arm, runs) in enumerate(arms.items()):
         jobs = [job for run in runs for job in measured_jobs(run)]
         waits = [job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds is not None]
-        marks.append(ChartMark(*_wait_steps(waits, len(jobs)), _colour(place), _LINES[place % len(_LINES)], arm))
+        marks.append(
+            ChartMark(*_wait_steps(waits, len(jobs)), _colour(place), LINE_STYLES[place % len(LINE_STYLES)], arm)
+        )
     if recorded := [wait for run in next(iter(arms.values())) for wait in recorded_waits(run)]:
         marks.append(ChartMark(*_wait_steps(recorded, len(recorded)), INK, ":", "recorded"))
     last = 1.02 * max(math.log1p(10), *(mark.x[-1] for mark in marks))
@@ -258,46 +258,8 @@ def _wait_steps(waits: Sequence[float], jobs: int) -> tuple[list[float], list[fl
     return [0.0, *np.log1p(shown).repeat(2).tolist()], [0.0, 0.0, *shares.repeat(2).tolist()][:-1]
 
 
-def sweep_charts(sweep: SweepReport) -> ChartGrid:
-    """Return the mean of each judged metric over the workloads, with a line for each arm."""
-    #: {metric: {arm: {place of the workload: value}}}
-    values: dict[str, dict[str, dict[int, float]]] = {}
-    names = [arm.label for arm in sweep.reports[0].plan.arms]
-    for workload, candidate, effect in sweep.rows:
-        for arm, value in ((names[0], effect.baseline), (candidate, effect.candidate)):
-            values.setdefault(effect.metric, {}).setdefault(arm, {})[sweep.workloads.index(workload)] = value
-    charts = []
-    for metric in list(values)[:_METRICS]:
-        marks = []
-        for arm, points in values[metric].items():
-            line = ChartMark(list(points), list(points.values()), _colour(names.index(arm)), label=arm)
-            marks += [line, line._replace(style="o", label="")]
-        charts.append(Chart(metric, _category_axis(sweep.workloads), _value_axis(marks), marks))
-    return ChartGrid(charts, 2.8, min(2, len(charts)) or 1)
-
-
 def _colour(arm: int) -> str:
     return ARMS[arm % len(ARMS)]
-
-
-def _shorten(name: str, most: int) -> str:
-    return name if len(name) <= most else f"...{name[3 - most :]}"
-
-
-def _category_axis(names: Sequence[str]) -> ChartAxis:
-    return ChartAxis(-0.5, len(names) - 0.5, dict(enumerate(_shorten_all(names, 24))))
-
-
-def _shorten_all(names: Sequence[str], most: int) -> list[str]:
-    """Return short labels that differ: the ends of the names, else where they begin to differ, else with numbers."""
-    common = sum(1 for _ in takewhile(lambda letters: len(set(letters)) == 1, zip(*names, strict=False)))
-    start = max(0, common - most // 3)
-    middles = ["..." * bool(start) + name[start:] for name in names]
-    middles = [text if len(text) <= most else f"{text[: most - 3]}..." for text in middles]
-    for labels in [_shorten(name, most) for name in names], middles:
-        if len(set(labels)) == len(names):
-            return labels
-    return [f"{number}: {text}" for number, text in enumerate(middles, 1)]
 
 
 def _value_axis(marks: Sequence[ChartMark]) -> ChartAxis:

@@ -18,16 +18,16 @@ def test_the_deciding_curves_and_the_usage_follow_the_verdict(tmp_path):
     flags = "--candidate=binpack", "--cluster=2x4cpu/64GiB", "--seeds=2", "--jobs=1", f"--html={tmp_path}/page"
     assert run_command(["ab", "-q", "--workload", workload, *flags]).code == 1
     page = (tmp_path / "page").read_text()
-    places = [page.index(text) for text in ("<h1>", "overloaded_time: the", "100 % or more", "<iframe", "<table")]
+    places = [page.index(text) for text in ("<h1>", "overloaded_time: the", "above 100 %", "<iframe", "<table")]
     assert places == sorted(places)
     assert "Overloaded nodes" not in page, "no curve is drawn twice"
 
 
-def test_overload_has_its_own_colour_from_100_per_cent_on():
-    sample = ArmSample(measures={}, nodes={}, services={}, loads={"usage": {"w10": 1.45, "w1": 0.99, "w2": 1.0}})
+def test_overload_has_its_own_colour_above_100_per_cent():
+    sample = ArmSample(measures={}, nodes={}, services={}, loads={"usage": {"w10": 1.001, "w1": 0.99, "w2": 1.0}})
     [chart] = run_charts.usage_charts({"arm": a_result(samples=((0.0, sample),))}).charts
     assert list(chart.y.ticks.values()) == ["w1", "w2", "w10"]
-    assert [f"#{row.tobytes().hex()}" == run_charts.OVERLOAD_COLOUR for row in chart.image] == [False, True, True]
+    assert [f"#{row.tobytes().hex()}" == run_charts.OVERLOAD_COLOUR for row in chart.image] == [False, False, True]
 
 
 def test_the_moves_do_not_fall_when_a_run_ends():

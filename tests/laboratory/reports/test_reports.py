@@ -26,12 +26,12 @@ from swarmlab.serving.page import Scene
 
 
 def _trial(rules: ComparisonRules = DEFAULT) -> tuple[Trial, TrialReport]:
-    """Run a trial whose candidate has twice the moves, and fails at seed 3."""
+    """Run a trial whose candidate has twice the moves and waits, and fails at seed 3."""
 
     def change(seed: int, metrics: dict[str, float]) -> dict[str, float] | FailedRun:
         if seed == 3:
             return FailedRun(error="ValueError: <b>`no` | room</b> @somebody")
-        return {**metrics, "moves": 2 * metrics["moves"]}
+        return {**metrics, **{name: 2 * metrics[name] for name in ("moves", "pending_seconds_p99")}}
 
     trial = Trial(a_plan(seeds=12, rules=rules))
     return trial, replace(trial.run(SyntheticBackend(change)), command="swarmlab ab ...", version="1")
@@ -40,7 +40,7 @@ def _trial(rules: ComparisonRules = DEFAULT) -> tuple[Trial, TrialReport]:
 def test_markdown_report() -> None:
     text = markdown_of(_trial()[1])
     assert text.startswith(f"{MARKER}\n### ❌ new against old: worse\n")
-    [row] = [line for line in text.splitlines() if line.startswith("| moves |")]
+    [row] = [line for line in text.splitlines() if line.startswith(r"| pending\_seconds\_p99 |")]
     assert row.endswith("| ❌ worse |")
     assert "* new at seed 3: `ValueError: <b>'no' | room</b> @somebody`" in text
 
@@ -61,12 +61,12 @@ def test_junit_report() -> None:
     [suite] = fromstring(junit_report(_trial()[1]))
     assert (suite.get("name"), suite.get("tests"), suite.get("failures"), suite.get("errors")) == (
         "new against old",
-        "7",
+        "2",
         "1",
         "1",
     )
     [failed] = [case for case in suite if case.find("failure") is not None]
-    assert failed.get("name") == "moves"
+    assert failed.get("name") == "pending_seconds_p99"
     rules = ComparisonRules(gates=(parse_gate("moves <= +150%"), parse_gate("moves <= +50%")))
     [suite] = fromstring(junit_report(_trial(rules)[1]))
     assert [case.get("name") for case in suite.iter("testcase") if case.find("failure") is not None] == [
@@ -91,7 +91,7 @@ def test_html_report_has_no_external_references() -> None:
     text = html_report(report, {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms})
     reader = _TagCollector()
     reader.feed(text)
-    assert reader.tags.count("svg") == 5
+    assert reader.tags.count("svg") == 4
     assert all(refers.startswith(("#", "data:image/png;base64,")) for refers in reader.references)
     assert not re.findall(r"https?://|@import|url\((?!#)", text)
     assert "&lt;b&gt;`no` | room&lt;/b&gt;" in text

@@ -118,26 +118,27 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
     if name == "json":
         return json.dumps(plain(result), ensure_ascii=False, indent=2) + "\n"
     originals = result.reports if isinstance(result, SweepReport) else [result]
-    reports = [report.for_readers() for report in originals]
+    workloads = result.workloads if isinstance(result, SweepReport) else [""]
+    report = result.for_readers()
     if name == "markdown":
-        from swarmlab.laboratory.reports.markdown import markdown_of_all
+        from swarmlab.laboratory.reports.markdown import markdown_of, markdown_of_sweep
 
-        return markdown_of_all(reports)
+        return markdown_of_sweep(report) if isinstance(report, SweepReport) else markdown_of(report)
     if name == "junit":
         from swarmlab.laboratory.reports.junit import junit_report
 
-        return junit_report(*(report.without_misleading_intervals() for report in originals))
+        return junit_report(*(one.without_misleading_intervals() for one in originals), workloads=workloads)
     outcomes = [{arm.label: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
     from swarmlab.laboratory.reports.html_report import html_report, sweep_html
 
-    if isinstance(result, SweepReport):
-        return sweep_html(result, outcomes)
+    if isinstance(report, SweepReport):
+        return sweep_html(report, outcomes)
     # Jobs have a Gantt chart in place of the scene.
     if any(run.jobs for runs in outcomes[0].values() for run in runs.values()):
-        return html_report(reports[0], outcomes[0])
+        return html_report(report, outcomes[0])
     from swarmlab.laboratory.reports.run_scenes import trial_scene
 
-    return html_report(reports[0], outcomes[0], trial_scene(reports[0], outcomes[0]))
+    return html_report(report, outcomes[0], trial_scene(report, outcomes[0]))
 
 
 def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":

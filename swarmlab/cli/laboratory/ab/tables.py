@@ -10,9 +10,9 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.planning import MEAN_WAIT
-from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport, SweepRow
 from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
@@ -59,7 +59,7 @@ SWEEP: tuple[Column[SweepRow], ...] = (
     Column("BASE", lambda row: format_number(row.effect.baseline)),
     Column("NEW", lambda row: format_number(row.effect.candidate)),
     Column("CHANGE", lambda row: format_change(row.effect)),
-    Column("VERDICT", lambda row: row.effect.verdict, style=lambda text: _STYLES.get(text, "")),
+    Column("VERDICT", lambda row: row.verdict, style=lambda text: _STYLES.get(text, "")),
 )
 GATES: tuple[Column[GateFigure], ...] = (
     Column("GATE", lambda figure: figure.gate.text),
@@ -75,9 +75,11 @@ def print_sweep(sweep: SweepReport, output: str) -> None:
     if not show_data(lines, sweep, output):
         for name, report in pairs:
             print(f"== {printable(name)}")
-            print_report(report, output)
+            print_report(without_aims(report), output)
             print()
         print("== all workloads")
+        for line in aim_lines(sweep.for_readers().reports, sweep.workloads):
+            print(printable(line))
         show(sweep.rows, SWEEP, output=output)
         print(f"\nverdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
 
@@ -88,8 +90,7 @@ def print_report(report: TrialReport, output: str) -> None:
         report = report.for_readers()
         if report.replay is not None:
             print(report.replay.describe(), end="\n\n")
-        for comparison in report.comparisons:
-            print(*map(printable, summary_lines(comparison)), sep="\n")
+        print(*map(printable, verdict_lines(report)), sep="\n")
         print(describe_conditions(report))
         is_single = len(report.comparisons) == 1
         for comparison in report.comparisons:
