@@ -11,7 +11,7 @@ JS_TOOLS := $(VENV)/javascript/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run demo page quick test live long soak fleet month operations interop ray check bench install clean
+.PHONY: run demo page test slow live durations long soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -24,7 +24,7 @@ $(RUNS): pyproject.toml | $(BIN)/pip
 	@touch $(RUNS)
 
 # The tests import a small part of the installed files, so Python compiles them on demand.
-quick check test live: INSTALL_FLAGS := --no-compile
+check test slow: INSTALL_FLAGS := --no-compile
 $(STAMP): pyproject.toml .ci/constraints.txt | $(BIN)/pip
 	$(BIN)/python -m pip install --quiet $(INSTALL_FLAGS) --constraint .ci/constraints.txt --editable '.[dev]'
 	@touch $(RUNS) $(STAMP)
@@ -41,25 +41,30 @@ demo: $(RUNS)
 page: $(RUNS)
 	$(BIN)/swarmlab sim run --scenario examples/scenarios/rejoin.yml --page
 
-# The tests nearest to the files that changed since COMMIT, in 30 seconds: make quick SINCE=COMMIT. tests/quick.py says more.
-quick: $(STAMP)
-	$(BIN)/python tests/quick.py $(SINCE)
-
-# The tests that need only Python. With COVERAGE=yes, their line coverage is checked.
+# The quick cases of all tests. They need only Python.
 test: $(STAMP)
 	.ci/test $(TESTS)
 
-# The tests with real programs, and further seeds. With root, Debian packages are installed, and a Docker Engine is
+# The other cases, and the tests with real programs. With root, Debian packages are installed, and a Docker Engine is
 # started if none answers. With micromamba, Kubernetes is installed.
-live: $(STAMP)
-	.ci/test --live $(TESTS)
+slow: $(STAMP)
+	.ci/test --slow $(TESTS)
+
+# Its name in earlier releases.
+live: slow
+
+# Writes tests/durations.txt, which says what is slow. Without the slow cases, others pay for shared imports and caches,
+# so the quick ones are measured again.
+durations: $(STAMP)
+	.ci/test --slow -n 4 --dist loadgroup -m 'not long' --write-durations
+	.ci/test --write-durations
 
 # The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
 # The load tests of overlays run by themselves, since their clients need the processors.
 OVERLAY_LOAD := tests/own_cluster/overlay/test_overlay_load.py
 long: $(STAMP)
-	.ci/test --live -n 4 --dist loadgroup -m long --timeout 900 --ignore tests/interop --ignore $(OVERLAY_LOAD); \
-	status=$$?; .ci/test --live $(OVERLAY_LOAD) && exit $$status
+	.ci/test --slow -n 4 --dist loadgroup -m long --timeout 900 --ignore tests/interop --ignore $(OVERLAY_LOAD); \
+	status=$$?; .ci/test --slow $(OVERLAY_LOAD) && exit $$status
 
 # All random searches with new seeds, for a night: make soak MINUTES=480.
 MINUTES ?= 480
@@ -68,11 +73,11 @@ soak: $(STAMP)
 
 # Three managers and three workers as real processes: kills, partitions, full disks, recovery, bad input at the port.
 fleet: $(STAMP)
-	.ci/test --live tests/fleet
+	.ci/test --slow tests/fleet
 
 # A cluster that is a month old: cleaned /tmp, new certificates, full disks, a new leader, other versions. Needs root.
 month: $(STAMP)
-	.ci/test --live -s tests/fleet/month.py
+	.ci/test --slow -s tests/fleet/month.py
 
 # An upgrade, the procedures of docs/own-cluster/several-machines.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
 operations: $(STAMP)

@@ -1,6 +1,6 @@
 """Line coverage of the packages without I/O, by their fast tests: a tracer makes simulations much slower.
 
-As a plugin of pytest, this module traces only those tests. As a program, it ends `make test COVERAGE=yes`: each
+As a plugin of pytest, this module traces only those tests. As a program, it ends `.ci/run`: each
 package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
 
 Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and the search for ROADEF, which numba
@@ -14,6 +14,7 @@ import threading
 from collections.abc import Generator
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import coverage
 import pytest
@@ -39,54 +40,70 @@ ALWAYS_TRACED = (
     "strategies/optimal/test_optimal_affinity.py",
     "strategies/slurm/test_slurm_queue.py",
 )
+#: A slow test is traced if all its cases together take less than this.
+TRACED_SECONDS = 0.6
+#: Files with the measured lines of `make test` and of `make slow`, which `.ci/test` names.
+DATA_FILES = (".venv/coverage/quick", ".venv/coverage/slow")
+#: The tracers of the main thread and of new threads, while they are removed.
+_TRACERS = pytest.StashKey[tuple]()
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Measure the coverage of the cores' import, but not of the imports of all tests.
-
-    Each worker imports all tests, which takes twice as long with a tracer.
-    """
-    tracer = sys.gettrace()
-    if tracer is None:
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Measure the coverage of the cores' import. Then remove the tracer, which would slow down pytest itself."""
+    if sys.gettrace() is None or not session.config.pluginmanager.hasplugin("_cov"):
         return (yield)
     for package in PACKAGES.values():
         for module in pkgutil.walk_packages(import_module(package).__path__, f"{package}."):
             import_module(module.name)
-    sys.settrace(None)
-    try:
-        return (yield)
-    finally:
-        sys.settrace(tracer)
+    session.config.stash[_TRACERS] = sys.gettrace(), threading.gettrace()
+    _set_tracers(None, None)
+    return (yield)
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    """Remove the tracer during all other tests."""
-    tracer, thread_tracer = sys.gettrace(), threading.gettrace()
-    if tracer is None or _is_measured(item):
+    """Trace a measured test, and its fixtures."""
+    if _TRACERS not in item.config.stash or not _is_measured(item):
         return (yield)
-    sys.settrace(None)
-    threading.settrace(None)  # type: ignore[arg-type]
+    _set_tracers(*item.config.stash[_TRACERS])
     try:
         return (yield)
     finally:
-        threading.settrace(thread_tracer)  # type: ignore[arg-type]
-        sys.settrace(tracer)
+        _set_tracers(None, None)
+
+
+pytest_runtest_setup = pytest_runtest_call
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtestloop(session: pytest.Session) -> Generator[None, object, object]:
+    """Return the tracer, which coverage.py expects to find when it stops."""
+    try:
+        return (yield)
+    finally:
+        if _TRACERS in session.config.stash:
+            _set_tracers(*session.config.stash[_TRACERS])
+
+
+def _set_tracers(tracer: Any, thread_tracer: Any) -> None:
+    sys.settrace(tracer)
+    threading.settrace(thread_tracer)
 
 
 def _is_measured(item: pytest.Item) -> bool:
     if item.get_closest_marker("search") is not None:  # With them, the result would depend on the seeds.
         return False
     path = item.path.relative_to(Path(__file__).parent)
-    is_fast = function_of(item.nodeid) not in read_durations()
+    line = read_durations().get(function_of(item.nodeid)) if item.get_closest_marker("slow") else None
+    is_fast = line is None or line.seconds < TRACED_SECONDS
     return path.as_posix() in ALWAYS_TRACED or (any(map(path.is_relative_to, (*CORES, "strategies"))) and is_fast)
 
 
 def main() -> int:
     """Print the coverage of each package, and the files of those with too little. Return the exit code."""
-    measured = coverage.Coverage()
-    measured.load()
+    measured = coverage.Coverage(data_file=None)
+    measured.combine(DATA_FILES, strict=True, keep=True)
     print(f"Line coverage of the packages without I/O (each needs {REQUIRED_PERCENT} %):")
     status = 0
     for folder in PACKAGES:

@@ -84,7 +84,7 @@ def engine_at() -> str:
     """Address of an Engine that answers and has the test image."""
     url = engine_url()
     if not asyncio.run(engine_answers(url)):
-        pytest.skip(f"no Docker Engine answers at {url}: Docker tests skipped; `make live` starts one as root")
+        pytest.skip(f"no Docker Engine answers at {url}: Docker tests skipped; `make slow` starts one as root")
     import_test_image(url)
     return url
 

@@ -5,11 +5,8 @@ from which Hypothesis draws its examples. The seeds are the same at each commit,
 faults. `make soak` draws new ones.
 
 A seed that fails is added to failed_seeds.txt. Those are examined at every commit.
-
-`make test` examines the first quarter of the new seeds of a test with the marker. The others get the marker `live`.
 """
 
-import math
 import random
 import re
 import time
@@ -80,9 +77,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     else:
         drawn = random.Random(f"{option.draw} {test}").sample(range(10**6), count * option.times)
         seeds = list(dict.fromkeys([*drawn, *_failed_seeds()[test]]))
-    first = math.ceil(count / 4) if marker else len(seeds)
-    cases = [*seeds[:first], *(pytest.param(seed, marks=pytest.mark.live) for seed in seeds[first:])]
-    metafunc.parametrize(argument, cases, ids=lambda seed: f"seed={seed}", indirect=argument == "hypothesis_seed")
+    metafunc.parametrize(argument, seeds, ids=lambda seed: f"seed={seed}", indirect=argument == "hypothesis_seed")
 
 
 @pytest.fixture

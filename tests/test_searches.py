@@ -49,8 +49,6 @@ def test_a_seed_that_failed_runs_always(tmp_path: Path) -> None:
         assert run(tmp_path, "--seed", seed, "-k", test.partition("::")[2])[0] == [f"{test}[seed={seed}]"]
     others, _ = run(tmp_path, "--draw", "other seeds")
     assert set(others) & set(cases) == {"{}[seed={}]".format(*line.split()) for line in lines}
-    first, rest = (run(tmp_path, "-m", marker)[0] for marker in ("not live", "live"))
-    assert (len(first), sorted(first + rest)) == (4, cases)
 
 
 def test_examples_do_not_depend_on_the_imported_modules(tmp_path, monkeypatch):

@@ -22,7 +22,7 @@ jobs:
         with:
           init-shell: none
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      # `make live` loads kernel modules and starts Docker Engines, which need the machine's control groups.
+      # `make slow` loads kernel modules and starts Docker Engines, which need the machine's control groups.
       - run: sudo .ci/engine install
       - run: sudo env "PATH=$PATH" .ci/run
 

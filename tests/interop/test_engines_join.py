@@ -11,7 +11,7 @@ from interop.steps import Steps
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
 
-#: The chapters of `make live`.
+#: The chapters of `make slow`.
 SHORT = (
     "both_kinds_of_workers_are_ready",
     "replicas_spread_over_both_kinds",

@@ -11,7 +11,7 @@ from interop.steps import Steps
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("leaders")]
 
-#: The chapters of `make live`.
+#: The chapters of `make slow`.
 SHORT = ("leader_is_killed",)
 
 

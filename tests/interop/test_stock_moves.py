@@ -11,7 +11,7 @@ from interop.stock_moves import CHAPTERS, Stage, stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
 
-#: The chapters of `make live`.
+#: The chapters of `make slow`.
 SHORT = (
     "update_is_not_disturbed",
     "move_without_room_is_undone",

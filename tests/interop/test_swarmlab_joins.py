@@ -11,7 +11,7 @@ from interop.swarmlab_joins import CHAPTERS, Stage, stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("joins")]
 
-#: The chapters of `make live`.
+#: The chapters of `make slow`.
 SHORT = ("worker_is_ready", "service_runs", "secrets_configs_and_logs")
 
 
