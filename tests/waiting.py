@@ -6,15 +6,24 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from swarmlab.studies.bench import polling
-
 #: Timeout for events that normally take up to a few seconds. Less than the timeout of a test.
 PATIENCE_SECONDS = 120
 
 
+def _grow_pause(pause: float, begun: float) -> float:
+    """Return the pause before the next check. In a long wait, frequent checks would take the processor from others."""
+    return max(pause, min((time.monotonic() - begun) / 10, 0.3))
+
+
 def wait_until(holds: Callable[[], object], describe: Callable[[], object], pause: float = 0.02) -> None:
     """Wait until `holds` is true. After the timeout, raise with the text that `describe` returns."""
-    polling.wait_until(holds, describe, PATIENCE_SECONDS, pause=pause, ignored=(), raises=AssertionError)
+    begun = time.monotonic()
+    while not holds():
+        if time.monotonic() > begun + PATIENCE_SECONDS:
+            raise AssertionError(
+                f"not true after {PATIENCE_SECONDS} s: {describe() if callable(describe) else describe}"
+            )
+        time.sleep(_grow_pause(pause, begun))
 
 
 async def until(
@@ -26,7 +35,7 @@ async def until(
     ignored: tuple[type[Exception], ...] = (),
 ) -> Any:
     """Return the first true result of `find`, which may be asynchronous. Errors in `ignored` count as false."""
-    deadline = time.monotonic() + seconds
+    begun = time.monotonic()
     while True:
         failure = ""
         try:
@@ -35,10 +44,10 @@ async def until(
                 return result
         except ignored as error:
             failure = f" ({error})"
-        assert time.monotonic() < deadline, (
+        assert time.monotonic() < begun + seconds, (
             f"not true after {seconds:g} s{failure}: {what() if callable(what) else what}"
         )
-        await asyncio.sleep(pause)
+        await asyncio.sleep(_grow_pause(pause, begun))
 
 
 def with_timeout_flag(words: Sequence[str]) -> list[str]:

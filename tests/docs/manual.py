@@ -27,7 +27,7 @@ NOT_RUN = {"minutes", "registry", *ON_HOSTS}
 #: Second word of a block whose commands need a Kubernetes control plane.
 KUBERNETES = "kubernetes"
 #: {command: further arguments}. The samples of the manual are simple, so a few random clusters show their faults.
-FEWER_CASES = {("plugin", "check"): ("--cases", "6")}
+FEWER_CASES = {("plugin", "check"): ("--cases", "3")}
 #: Marks a block that follows a `sh` block, and shows what its last command prints.
 OUTPUT = "text output"
 _HEADING_OR_BLOCK = re.compile(

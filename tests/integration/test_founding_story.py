@@ -26,6 +26,7 @@ def _demo(executor: str, *flags: str) -> list[dict[str, Any]]:
     patience = 2 * PATIENCE_SECONDS
     result = subprocess.run([*SWARMLAB, *words], capture_output=True, text=True, timeout=patience, check=False)
     assert result.returncode == 0, result.stderr
+    assert "rebalance: w4 fails\n" in result.stderr
     results: list[dict[str, Any]] = json.loads(result.stdout)
     return results
 
@@ -41,6 +42,10 @@ def _check_story(results: list[dict[str, Any]]) -> None:
     spread, rebalance = results
     assert (spread["strategy"], rebalance["strategy"]) == ("spread", "rebalance")
     for story in results:
+        phases = ["before", "after_loss", "after_return"]
+        assert list(story) == ["strategy", *phases, "moves", "restarts_outside_moves", "seconds"]
+        assert all(tuple(counts) == NODES for phase in phases for counts in story[phase].values())
+        assert story["seconds"] > 0
         assert {name: sum(counts.values()) for name, counts in story["after_return"].items()} == {"web": 4, "api": 6}
         assert all(counts["w4"] == 0 for counts in story["after_loss"].values())
         assert story["restarts_outside_moves"] == 0

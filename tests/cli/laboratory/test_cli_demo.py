@@ -27,39 +27,6 @@ from swarmlab.scheduling.moves import MOVE_FROM
 __all__ = ["engine", "engine_at"]
 
 
-def gap(counts: dict[str, int]) -> int:
-    return max(counts.values()) - min(counts.values())
-
-
-def test_rejoin_compares_the_strategies(capsys: pytest.CaptureFixture[str]) -> None:
-    """With simulated tasks; an integration test does the same with processes and containers."""
-    assert main(["demo", "rejoin", "--executor", "sim", "-o", "json"]) == 0
-    out, err = capsys.readouterr()
-    results = {result["strategy"]: result for result in json.loads(out)}
-    assert "rebalance: w4 fails\n" in err
-    assert list(results) == ["spread", "rebalance"]
-    for result in results.values():
-        assert list(result) == [
-            "strategy",
-            "before",
-            "after_loss",
-            "after_return",
-            "moves",
-            "restarts_outside_moves",
-            "seconds",
-        ]
-        for phase in ("before", "after_loss", "after_return"):
-            assert {service: sum(counts.values()) for service, counts in result[phase].items()} == {"api": 6, "web": 4}
-            assert all(list(counts) == ["w1", "w2", "w3", "w4"] for counts in result[phase].values())
-        assert [counts["w4"] for counts in result["after_loss"].values()] == [0, 0]
-        assert result["restarts_outside_moves"] == 0
-        assert result["seconds"] > 0
-    assert [counts["w4"] for counts in results["spread"]["after_return"].values()] == [0, 0]
-    assert results["spread"]["moves"] == 0
-    assert all(gap(counts) <= 1 for counts in results["rebalance"]["after_return"].values())
-    assert results["rebalance"]["moves"] == 2  # one for each service
-
-
 def test_the_table(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     counts = {"api": {"w1": 3, "w2": 3}, "web": {"w1": 2, "w2": 2}}
     result = RejoinResult(
@@ -190,19 +157,6 @@ async def test_the_idle_image_is_made_once_and_runs(engine: ContainerEngine) -> 
     await make_image(engine)
     await make_image(engine)
     assert len(await engine.list_json("/images/json", reference=[IMAGE])) == 1
-
-
-@pytest.mark.long
-@pytest.mark.docker
-def test_rejoin_with_containers(
-    engine_at: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("DOCKER_HOST", engine_at)
-    words = ["demo", "rejoin", "--executor", "docker", "--strategies", "rebalance", "-q", "-o", "json"]
-    assert main(words) == 0
-    (result,) = json.loads(capsys.readouterr().out)
-    assert (result["moves"], result["restarts_outside_moves"]) == (2, 0)
-    assert all(gap(counts) <= 1 for counts in result["after_return"].values())
 
 
 @pytest.mark.docker

@@ -8,7 +8,7 @@ import pytest
 from swarmlab.cli.main import main
 
 # One process compiles the search.
-pytestmark = pytest.mark.xdist_group("numba")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 
 #: The example in the definition of the challenge, as in `tests/studies/reproduce/roadef/challenge.py`.
 EXAMPLE = """\

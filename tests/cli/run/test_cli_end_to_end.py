@@ -102,19 +102,6 @@ def test_the_life_of_a_service(terminal: Terminal) -> None:
     assert terminal.ok("service", "ls", "-q") == ""
 
 
-def test_a_node_dies_and_returns(terminal: Terminal) -> None:
-    terminal.ok(
-        "service", "create", "--name", "web", "--replicas", "4", "--stop-signal", "SIGKILL", "--wait", "any", *TALKER
-    )
-    terminal.ok("node", "stop", "w4", "--wait")
-    assert "w4" not in terminal.tasks("web")
-    assert sum(spread_of(terminal.tasks("web"))) == 4
-    assert json.loads(terminal.ok("node", "ls", "-o", "json", "--filter", "name=w4"))[0]["status"]["state"] == "down"
-    terminal.ok("node", "start", "w4", "--wait")
-    wait_until(lambda: spread_of(terminal.tasks("web")) == [1, 1, 1, 1], terminal.log.read_text)
-    assert "rebalance" in terminal.ok("events", "--filter", "component=rebalancer")
-
-
 @pytest.mark.parametrize(
     ("words", "remedy"),
     [

@@ -32,7 +32,7 @@ from swarmlab.studies.reproduce.roadef_runs import (
 )
 
 # One process compiles the search.
-pytestmark = pytest.mark.xdist_group("numba")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 
 
 def _text(instance: Instance) -> str:

@@ -9,7 +9,7 @@ from challenge import DATA, EXAMPLE
 from swarmlab.studies.reproduce.roadef import Cost, cost_of, parse_assignment, parse_instance, violations
 
 # One process compiles the search.
-pytestmark = pytest.mark.xdist_group("numba")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 
 INSTANCE = parse_instance(EXAMPLE, "example")
 INITIAL = np.array([0, 3, 0])

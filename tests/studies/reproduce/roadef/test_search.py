@@ -8,7 +8,7 @@ from swarmlab.studies.reproduce.roadef import Instance, Ints64, Search, cost_of,
 from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
 
 # One process compiles the search.
-pytestmark = pytest.mark.xdist_group("numba")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 
 STEPS = 30
 

@@ -11,7 +11,7 @@ from swarmlab.studies.reproduce.roadef.state import SearchState
 from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
 
 # One process compiles the search.
-pytestmark = pytest.mark.xdist_group("numba")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 
 #: Machines and processes. With few machines, every rule is often violated.
 SIZES = [(4, 12), (6, 25), (25, 80), (110, 300)]
