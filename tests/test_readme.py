@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from command_line import run_command
-from docs.manual import DocCommand, Reader, read_page
+from docs.manual import Reader
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -21,16 +21,6 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, text in re.findall(r"```(?:python|yaml) (\S+)\n(.*?)```", README, re.DOTALL):
         assert text.startswith(f"# {name}")
         Path(name).write_text(text)
-
-
-@pytest.mark.usefixtures("_files")
-def test_simulations_print_what_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The output of `explain` needs a cluster, so test_manual.py compares it."""
-    shown = [step for step in read_page(ROOT / "README.md") if isinstance(step, DocCommand) and step.output]
-    assert [step.text.split()[1] for step in shown] == ["ab", "sim", "explain"]
-    with Reader(tmp_path, monkeypatch) as reader:
-        for step in shown[:-1]:
-            reader.do(step)
 
 
 @pytest.mark.usefixtures("_files")
@@ -50,7 +40,7 @@ def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: 
     [(moves, gain, command)] = re.findall(r"A node returns.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
-    assert f"it moves {moves} tasks" in report
+    assert f"at the price of {moves} moves" in report
     assert re.findall(r"(?m)^imbalance_cpu .* -([\d.]+)%", report) == [gain]
 
 

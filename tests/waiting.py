@@ -12,17 +12,16 @@ PATIENCE_SECONDS = 120
 
 def _grow_pause(pause: float, begun: float) -> float:
     """Return the pause before the next check. In a long wait, frequent checks would take the processor from others."""
-    return max(pause, min((time.monotonic() - begun) / 10, 0.3))
+    return max(pause, min((time.monotonic() - begun) / 10, 0.2))
 
 
 def wait_until(holds: Callable[[], object], describe: Callable[[], object], pause: float = 0.02) -> None:
     """Wait until `holds` is true. After the timeout, raise with the text that `describe` returns."""
     begun = time.monotonic()
     while not holds():
-        if time.monotonic() > begun + PATIENCE_SECONDS:
-            raise AssertionError(
-                f"not true after {PATIENCE_SECONDS} s: {describe() if callable(describe) else describe}"
-            )
+        assert time.monotonic() < begun + PATIENCE_SECONDS, (
+            f"not true after {PATIENCE_SECONDS} s: {describe() if callable(describe) else describe}"
+        )
         time.sleep(_grow_pause(pause, begun))
 
 

@@ -139,7 +139,7 @@ def test_the_board_names_the_aim_once_and_the_price(tmp_path: Path) -> None:
         board = open_link(server, link)
         texts = [*board.last("Verdict"), *board.last("How it was judged")]
         [moves] = [cells for row, cells in board.cells("Scorecard").items() if row.startswith("rebalance: moves")]
-    assert " ".join(texts).count("The aim is assumed") == 1
+    assert " ".join(texts).count("The assumed aim") == 1
     assert verdict_of(board, "Scorecard", moves) == "the price"
 
 

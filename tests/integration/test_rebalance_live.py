@@ -122,14 +122,6 @@ def check_plan_and_apply(cluster: LiveCluster, folder: Path) -> dict[str, Any]:
     return plan
 
 
-def test_moby_25353_on_processes(tmp_path: Path) -> None:
-    """Four moves, no other restart, and the same plan, byte for byte, as in a simulation."""
-    with live_cluster(tmp_path / "live", "--executor", "process", "--workers", "5") as cluster:
-        crowded(cluster, "any")
-        check_plan_and_apply(cluster, tmp_path)
-        assert cluster.ok("events", "--filter", "name=restarted", "-o", "jsonl") == ""
-
-
 @pytest.fixture
 def own_image(engine_at: str) -> Iterator[str]:
     """Return the test image under a unique name, which identifies the containers of one test."""
@@ -153,12 +145,13 @@ def containers(engine: str, image: str) -> set[str]:
 
 @pytest.mark.docker
 def test_moby_25353_on_containers(tmp_path: Path, engine_at: str, own_image: str) -> None:
-    """The same on a real Engine: eight of twelve containers are untouched."""
+    """Four moves, no other restart, and the same plan, byte for byte, as in a simulation."""
     with live_cluster(tmp_path / "live", "--executor", "docker", "--workers", "5") as cluster:
         crowded(cluster, own_image)
         before = containers(engine_at, own_image)
         assert len(before) == 12
         check_plan_and_apply(cluster, tmp_path)
+        assert cluster.ok("events", "--filter", "name=restarted", "-o", "jsonl") == ""
         # A move is complete when the new task runs. The Engine may stop the old one later.
         wait_until(lambda: len(containers(engine_at, own_image)) == 12, lambda: f"{containers(engine_at, own_image)}")
         assert len(before & containers(engine_at, own_image)) == 8

@@ -49,7 +49,7 @@ def test_a_plugin_with_state_and_a_measure_gets_the_numbers_of_the_command():
     for plugin in mine, mine(), "./mine.py:Mine":
         result = compare(*SETTING, candidate_plugins=plugin, seeds=3)
         assert result.verdict == report["verdict"]
-        assert repr(result).startswith(f"{comparison['summary']}\n{comparison['first_difference']}")
+        assert repr(result).startswith(f"{comparison['summary']}\n{comparison['aim_summary'][:20]}")
         for own, run in zip(result.runs, report["runs"], strict=True):
             assert own == {"arm": run["arm"].replace("(2)", "+ Mine"), "seed": run["seed"], **run["metrics"]}
         [row] = [row for row in result.rows if row["metric"] == "most"]

@@ -24,13 +24,14 @@ GENERAL_AIMS = {
     "spread": _GeneralAim(
         "an even load",
         (
-            (*LOST_WORK, "overloaded_time"),
+            LOST_WORK,
+            ("overloaded_time",),
             ("imbalance_measured_cpu", "imbalance_measured_memory", "headroom_measured_*"),
             ("imbalance_*",),
             ("imbalance_tasks",),
         ),
     ),
-    "pack": _GeneralAim("few nodes in use", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
+    "pack": _GeneralAim("a dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
 }
 #: The aim of a workload with jobs. Shares of the cluster would punish jobs that run faster.
 JOB_TIMES = ("completion_seconds_mean:lower", "slowdown_mean:lower")

@@ -35,8 +35,8 @@ MOVE_WORKLOAD = (
 #: It leaves time for the moves after the last return.
 MOVE_HORIZON = api.Duration(4 * api.HOUR)
 #: Default cluster and workload for strategies that plan batches: services that arrive together, and just fit.
-BATCH_CLUSTER = "6x8cpu/32GiB"
-BATCH_WORKLOAD = "services:count=12,replicas=choice:1:2:3,cpu=choice:0.5:1:2:4,memory=choice:2GiB:4GiB:16GiB"
+BATCH_CLUSTER = "13x8cpu/32GiB"
+BATCH_WORKLOAD = "services:count=40,replicas=1,cpu=choice:0.5:1:2:2:6,memory=choice:1GiB:2GiB:4GiB"
 SEEDS = 30
 MEAN_WAIT = "wait_seconds_mean"
 #: Hooks that change no placement, and no job.

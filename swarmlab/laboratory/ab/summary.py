@@ -48,9 +48,9 @@ def describe_aim(comparison: Comparison) -> str:
         return ""
     words = join_texts([_describe_wanted(name) for name in aim.names])
     if aim.source == "assumed":
-        origin = f", as that of {join_texts(aim.owners)}" if aim.owners else ""
-        first = f"The aim is assumed to be {words}{origin}"
-        remedy = 'Name another with --metric, or in your plugin with aim = "pack" or swarmlab_measure'
+        origin = f", which is that of {join_texts(aim.owners)}" if aim.owners else ""
+        first, other = f"The assumed aim is {words}{origin}", "spread" if "pack" in aim.names else "pack"
+        remedy = f'Name another with --metric, the line aim = "{other}" or the hook swarmlab_measure'
     else:
         origin = f", as declared by {join_texts(aim.owners)}" if aim.owners else ""
         first, remedy = f"The aim is {words}{origin}", "Name another with --metric"
@@ -59,9 +59,9 @@ def describe_aim(comparison: Comparison) -> str:
 
 def _describe_wanted(aim: str) -> str:
     if aim in GENERAL_AIMS:
-        return f"to {aim} tasks"
+        return GENERAL_AIMS[aim].words
     metric, _, better = aim.partition(":")
-    return f"a {better} {metric}"
+    return f"a {better} value of {metric}"
 
 
 def _suggest_metric(comparison: Comparison) -> list[str]:

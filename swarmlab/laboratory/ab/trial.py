@@ -375,7 +375,9 @@ class Trial:
             comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
         doubts = list(self._describe_doubts(candidate, runs, is_identical=comparison.identical))
-        if comparison.verdict == SAME and runs and (reasons := runs[0][1].reasons) and reasons.missing_load:
+        # Tasks without any size fit on one node.
+        packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
+        if (comparison.verdict == SAME or packs) and runs and (reasons := runs[0][1].reasons) and reasons.missing_load:
             doubts.append(f"this says little, since {reasons.missing_load}")
         if replay is not None and replay.objection:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")

@@ -57,7 +57,7 @@ def test_a_strategy_that_packs_is_worse_by_balance(tmp_path: Path, capsys: pytes
     assert main([*words, "--jobs", "1", *flags]) == Exit.ERROR
     lines = capsys.readouterr().out.splitlines()
     assert re.fullmatch(
-        r"Mine is worse than spread: the deviation of the nodes' number of tasks from their mean is [\d.]+ % "
+        r"mine is worse than spread: the deviation of the nodes' number of tasks from their mean is [\d.]+ % "
         r"instead of [\d.]+ %\.",
         lines[0],
     )
@@ -78,7 +78,7 @@ def test_moves_that_balance_the_cluster_are_worth_their_price(capsys: pytest.Cap
     assert main([*words, "--candidate", "rebalance"]) == Exit.OK
     out = capsys.readouterr().out
     assert out.startswith("rebalance is better than spread: the deviation of the nodes' ")
-    assert "For that, it moves 2 tasks instead of 0." in out
+    assert ", at the price of 2 moves instead of 0." in out
     assert main([*words, "--baseline", "rebalance", "--candidate", "spread", "-o", "wide"]) == Exit.ERROR
     assert "the intervals are about the chance within it alone" in capsys.readouterr().out
 
@@ -122,7 +122,7 @@ def test_one_trace_gives_no_verdict_on_luck(tmp_path: Path, capsys: pytest.Captu
 def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["ab", "--candidate", "rebalance", "--seeds", "1", "--jobs", "1", "--gate", "restarts <= +1"]
     main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
-    assert re.search(r"It moves 2 tasks instead of 0.*\nmoves +0 +2 ", capsys.readouterr().out, re.DOTALL)
+    assert re.search(r"at the price of 2 moves instead of 0.*\nmoves +0 +2 ", capsys.readouterr().out, re.DOTALL)
     main([*words, *WORKLOAD])
     assert "rebalance moved no task. It may have proposed none." in capsys.readouterr().out
 
@@ -152,7 +152,7 @@ def test_a_candidate_that_raises_at_one_seed(tmp_path: Path, capsys: pytest.Capt
     failed = [failure["seed"] for failure in report["failures"]]
     assert 1 <= len(failed) < 5
     assert report["comparisons"][0]["seeds"] == 5 - len(failed)
-    assert f"Failed: Mine at seed {failed[0]}: " in err
+    assert f"Failed: mine at seed {failed[0]}: " in err
     assert "KeyError: 'rack'" in err
 
 

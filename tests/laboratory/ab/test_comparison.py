@@ -34,7 +34,7 @@ BASE = [100.0, 110.0, 95.0, 105.0, 120.0, 90.0, 101.0, 99.0]
     [
         ([value + 10 for value in BASE], "moves", "worse"),
         ([value - 10 for value in BASE], "moves", "better"),
-        ([value - 10 for value in BASE], "allocation_cpu", "worse"),
+        ([value - 10 for value in BASE], "headroom_measured_cpu", "worse"),
         (BASE, "moves", "same"),
         # A significant difference, but below 1 % and so irrelevant.
         ([value + 0.2 for value in BASE], "moves", "same"),
@@ -80,8 +80,8 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
     assert found.reason == "not worse; may be better: moves"
     gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
     assert (
-        verdict_sentence(found, "old") == f"new is not worse than old, and may be better: {gain}. "
-        "It moves 100 tasks instead of 102. More seeds can decide."
+        verdict_sentence(found, "old") == f"new is not worse than old, and may be better: {gain}, "
+        "with 100 moves instead of 102. More seeds can decide."
     )
     assert verdict_sentence(found, "old", has_windows=True).endswith("More windows or a longer trace can decide.")
     assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
@@ -106,7 +106,7 @@ def test_gates_alone_determine_the_verdict(gate: str, verdict: str, overall: str
     assert (found.gates[0].verdict, found.verdict) == (verdict, overall)
 
 
-@pytest.mark.parametrize("metric", ["imbalance_cpu", "nodes_used"])
+@pytest.mark.parametrize("metric", ["packing", "nodes_used"])
 def test_the_metric_of_a_gate_is_shown_as_judged(metric: str) -> None:
     assert not _compare(BASE, BASE, metric).judged
     found = _compare(BASE, BASE, metric, gates=(parse_gate(f"{metric} <= +5%"),))

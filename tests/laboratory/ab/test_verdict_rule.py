@@ -1,0 +1,202 @@
+"""The rule for verdicts: the aim decides, harm counts, and moves are a price."""
+
+import random
+
+import pytest
+from laboratory.synthetic_runs import SyntheticBackend, a_plan
+
+from swarmlab.laboratory.ab.aims import ArmAims
+from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.gates import parse_gate
+from swarmlab.laboratory.ab.summary import describe_aim, verdict_sentence
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.experiment.measures import parse_measures
+
+pytestmark = pytest.mark.quick
+
+#: {change of a metric: its factor at each seed}
+CHANGES = {
+    "down": [0.5] * 8,
+    "up": [1.5] * 8,
+    "equal": [1.0] * 8,
+    "perhaps down": [0.2, 1.3] * 4,
+    "perhaps up": [1.8, 0.7] * 4,
+}
+SPREAD = ArmAims(strategies={"spread": "spread"})
+PACK = ArmAims(strategies={"binpack": "pack"})
+USAGE = ("overloaded_time", "unserved_cpu", "imbalance_measured_cpu", "headroom_measured_cpu")
+PLAIN = ("imbalance_cpu", "imbalance_memory", "imbalance_tasks", "packing", "nodes_used", "fragmentation_cpu")
+HARMS = ("pending_seconds_p99", "unmet", "unplaced", "restarts")
+
+
+def with_plugin(aim="", measuring=()):
+    return ArmAims(plugins={"mine": aim} if aim else {}, strategies=SPREAD.strategies, measuring=measuring)
+
+
+def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
+    """Compare arms whose metrics differ by `changes`. Those that it does not name are equal."""
+    pairs = []
+    for seed in range(8):
+        old = {name: (0.4 + seed / 100) * (10 if name in HARMS[:2] else 1) for name in (*PLAIN, *HARMS, *changes)}
+        old |= {"unplaced": 0.005, "restarts": 10.0}
+        new = {name: value * CHANGES[changes.get(name, "equal")][seed] for name, value in old.items()}
+        pairs.append((old | {"moves": 0.0}, new | {"moves": moves}))
+    aims = baseline, candidate
+    return compare_arms("new", pairs, seen=[8], planned=8, rules=ComparisonRules(**rules), aims=aims)
+
+
+@pytest.mark.parametrize(
+    ("changes", "moves", "verdict", "basis"),
+    [
+        ({"imbalance_cpu": "down"}, 4, "better", ""),
+        ({"imbalance_tasks": "down"}, 4, "better", ""),
+        ({"imbalance_cpu": "up"}, 4, "worse", ""),
+        # The price decides only if nothing is gained.
+        ({}, 4, "worse", "price"),
+        ({"restarts": "up"}, 0, "worse", "price"),
+        ({"restarts": "down"}, 0, "better", "price"),
+        ({"restarts": "down"}, 4, "same", ""),
+        ({"restarts": "up", "imbalance_cpu": "down"}, 4, "better", ""),
+        ({"imbalance_cpu": "perhaps down"}, 4, "inconclusive", "undecided gain"),
+        ({"unplaced": "perhaps down"}, 4, "inconclusive", "undecided gain"),
+        # Harm counts, and less of it is a gain.
+        ({"imbalance_cpu": "down", "pending_seconds_p99": "up"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "unmet": "up"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "overloaded_time": "up"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "unserved_cpu": "up", "overloaded_time": "down"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 0, "inconclusive", ""),
+        ({"pending_seconds_p99": "down"}, 4, "better", ""),
+        # What follows from more work is no loss.
+        ({"unplaced": "down", "fragmentation_cpu": "up", "imbalance_cpu": "up"}, 0, "better", ""),
+        ({"unserved_cpu": "down", "overloaded_time": "up"}, 4, "better", ""),
+        ({"unplaced": "perhaps down", "imbalance_cpu": "up"}, 0, "inconclusive", "undecided gain"),
+        ({"unplaced": "perhaps up", "imbalance_cpu": "up"}, 0, "worse", ""),
+        # A metric that knows more outweighs one that knows less, but turns no gain into a loss.
+        ({"imbalance_cpu": "down", "imbalance_tasks": "up"}, 0, "better", ""),
+        ({"imbalance_measured_cpu": "down", "imbalance_cpu": "up"}, 4, "better", ""),
+        ({"headroom_measured_cpu": "up", "overloaded_time": "equal"}, 4, "better", ""),
+        ({"headroom_measured_cpu": "down"}, 0, "worse", ""),
+        ({"imbalance_measured_cpu": "up", "imbalance_tasks": "down"}, 4, "inconclusive", "trade-off"),
+        ({"imbalance_cpu": "down", "imbalance_memory": "up"}, 0, "inconclusive", "trade-off"),
+        ({"imbalance_cpu": "down", "imbalance_memory": "up", "imbalance_tasks": "down"}, 0, "better", ""),
+        ({"overloaded_time": "perhaps up", "imbalance_tasks": "up"}, 4, "inconclusive", "undecided gain"),
+    ],
+)
+def test_the_rule_for_the_aim_to_spread(changes, moves, verdict, basis):
+    found = compare(changes, moves)
+    assert (found.verdict, found.basis) == (verdict, basis)
+
+
+@pytest.mark.search(3)
+def test_measurements_turn_no_gain_into_a_loss_without_harm(seed):
+    rng = random.Random(seed)
+    for _ in range(12):
+        known = {name: rng.choice(list(CHANGES)) for name in PLAIN}
+        measured = {name: rng.choice(list(CHANGES)) for name in USAGE[2:]} | dict.fromkeys(USAGE[:2], "equal")
+        moves = rng.choice([0.0, 3.0])
+        if compare(known, moves).verdict == "better":
+            assert compare(known | measured, moves).verdict != "worse", (known, measured)
+
+
+PACKED = {"packing": "up", "nodes_used": "down", "imbalance_cpu": "up", "imbalance_tasks": "up"}
+OWN = {"directions": {"busy": "lower"}, "measured_by": {"busy": "mine"}}
+
+
+@pytest.mark.parametrize(
+    ("arms", "rules", "source", "names", "verdict"),
+    [
+        ({}, {}, "assumed", ("spread",), "worse"),
+        ({"baseline": PACK, "candidate": PACK}, {}, "assumed", ("pack",), "better"),
+        ({"baseline": PACK, "candidate": ArmAims()}, {}, "assumed", ("pack",), "better"),
+        ({"baseline": ArmAims(), "candidate": ArmAims()}, {"aim": "pack"}, "assumed", ("pack",), "better"),
+        ({"candidate": PACK}, {}, "declared", ("pack",), "better"),
+        ({"candidate": with_plugin("pack")}, {}, "declared", ("pack",), "better"),
+        ({"candidate": with_plugin("nodes_used:lower")}, {}, "declared", ("nodes_used:lower",), "better"),
+        ({"candidate": with_plugin("nodes_used:higher")}, {}, "declared", ("nodes_used:higher",), "worse"),
+        ({"baseline": with_plugin("pack")}, {}, "assumed", ("pack",), "better"),
+        ({"candidate": with_plugin(measuring=("mine",))}, OWN, "declared", ("busy:lower",), "worse"),
+        ({"baseline": with_plugin(measuring=("mine",))}, OWN, "assumed", ("busy:lower",), "worse"),
+        ({"baseline": with_plugin(measuring=("mine",)), "candidate": PACK}, OWN, "declared", ("pack",), "better"),
+        ({"candidate": PACK}, {"measures": parse_measures(["imbalance_cpu"])}, "named", ("imbalance_cpu",), "worse"),
+    ],
+)
+def test_where_the_aim_comes_from(arms, rules, source, names, verdict):
+    found = compare(PACKED | {"busy": "up"}, 3.0, **arms, **rules)
+    assert (found.aim.source, found.aim.names, found.verdict) == (source, names, verdict)
+
+
+def test_packing_without_reservations_counts_the_nodes():
+    assert compare({"nodes_used": "down"}, 3.0, PACK).verdict == "better"
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict"),
+    [
+        ({"busy": "down", "imbalance_cpu": "up"}, "better"),
+        ({"busy": "equal", "imbalance_cpu": "down"}, "same"),
+        ({"busy": "equal", "imbalance_cpu": "perhaps down"}, "inconclusive"),
+        ({"busy": "equal"}, "worse"),
+        ({"busy": "down", "overloaded_time": "up"}, "worse"),
+    ],
+)
+def test_a_measure_decides_but_makes_no_useful_move_a_loss(changes, verdict):
+    assert compare(changes, 3.0, with_plugin(measuring=("mine",)), **OWN).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("candidate", "names"),
+    [
+        (SPREAD, ("completion_seconds_mean:lower", "slowdown_mean:lower")),
+        (PACK, ("pack", "completion_seconds_mean:lower", "slowdown_mean:lower")),
+        (with_plugin("wait_mean:lower"), ("wait_mean:lower",)),
+    ],
+)
+def test_the_aim_of_a_workload_with_jobs(candidate, names):
+    changes = {"wait_seconds_mean": "down", "completion_seconds_mean": "down", "slowdown_mean": "equal"}
+    found = compare(changes | {"pending_seconds_p99": "up"}, candidate=candidate)
+    assert (found.aim.names, found.verdict) == (names, "better")
+
+
+def test_beside_a_named_metric_or_a_gate_only_undone_work_counts():
+    changes = {"packing": "equal", "pending_seconds_p99": "up", "imbalance_cpu": "up"}
+    for rules in ({"measures": parse_measures(["packing"])}, {"gates": (parse_gate("packing >= -1%"),)}):
+        found = compare(changes, 5.0, **rules)
+        assert (found.verdict, describe_aim(found)) == ("same", "")
+        assert compare(changes | {"unplaced": "up"}, **rules).verdict == "worse"
+
+
+def test_the_first_sentence_names_the_gain_beside_the_price():
+    gain = "the deviation of the nodes' CPU load from their mean is"
+    assert verdict_sentence(compare({"imbalance_cpu": "down"}, 1.0), "old") == (
+        f"new is better than old: {gain} 21.8 % instead of 43.5 %, at the price of 1 move instead of 0."
+    )
+    assert verdict_sentence(compare({"imbalance_cpu": "perhaps down"}, 4.1), "old") == (
+        f"It is unclear whether new is better or worse than old: {gain} 32.9 % instead of 43.5 %, which may be "
+        "chance, at the price of 4.1 moves instead of 0. More seeds are needed."
+    )
+
+
+def test_an_assumed_aim_is_named_with_the_flag_for_a_great_gain():
+    text = describe_aim(compare(PACKED))
+    assert text.startswith("The assumed aim is an even load, which is that of spread. Name another with --metric")
+    assert "--metric packing would judge" in text
+    assert "--metric nodes_used:lower would judge" in describe_aim(compare({"nodes_used": "down"}))
+    assert "--metric busy:lower would judge" in describe_aim(compare({"busy": "down"}, directions={"busy": ""}))
+    assert "would judge" not in describe_aim(compare({"imbalance_cpu": "down", "peak_cpu": "down"}))
+
+
+@pytest.mark.parametrize("aim", ["packs", "packing", "pakking:higher", "run_seconds:lower"])
+def test_an_aim_that_the_runs_cannot_show_is_named_and_not_used(aim):
+    found = compare(PACKED | {"run_seconds": "down"}, candidate=with_plugin(aim))
+    assert found.aim.source == "assumed"
+    assert f"mine has the aim {aim!r}, which is not used; wanted" in describe_aim(found)
+
+
+@pytest.mark.parametrize(("first_gain", "seeds", "verdict"), [(1, 10, "better"), (11, 30, "better"), (31, 30, "worse")])
+def test_the_price_ends_no_comparison_early(first_gain, seeds, verdict):
+    def change(seed, old):
+        is_gain = seed >= first_gain and (first_gain == 1 or seed % 2)
+        return old | {"moves": 2 * old["moves"], "pending_seconds_p99": old["pending_seconds_p99"] - 20 * is_gain}
+
+    report = Trial(a_plan()).run(SyntheticBackend(change, noise=0))
+    assert (report.seeds, report.verdict) == (seeds, verdict)
