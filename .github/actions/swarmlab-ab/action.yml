@@ -1,9 +1,12 @@
 name: swarmlab ab
-description: Compares a placement strategy with a baseline, and comments on the pull request whether it is better or worse.
+description: Compares a placement strategy or a plugin with a baseline, and comments on the pull request whether it is better or worse.
 inputs:
   candidate:
-    description: The strategy to evaluate, NAME or FILE.py:CLASS.
-    required: true
+    description: The strategy to evaluate, NAME or FILE.py:CLASS. Without it, both arms have the baseline's strategy.
+    default: ""
+  plugin:
+    description: Plugins to evaluate, one NAME or FILE.py per line. The baseline has them only with `baseline-ref`, in that version.
+    default: ""
   baseline:
     description: The strategy to compare with. With `baseline-ref`, the default is the candidate.
     default: ""
@@ -67,6 +70,7 @@ runs:
         PATH="$(dirname "$python"):$PATH" "$python" "${GITHUB_ACTION_PATH}/compare.py"
       env:
         AB_CANDIDATE: ${{ inputs.candidate }}
+        AB_PLUGIN: ${{ inputs.plugin }}
         AB_BASELINE: ${{ inputs.baseline }}
         AB_BASELINE_REF: ${{ inputs.baseline-ref }}
         AB_CLUSTER: ${{ inputs.cluster }}

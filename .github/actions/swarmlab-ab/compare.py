@@ -26,11 +26,13 @@ IGNORED_CODES = (1, 3)
 
 def command(env: Mapping[str, str], folder: Path) -> list[str]:
     """Return the command for the inputs of the action."""
-    words = ["swarmlab", "ab", "--candidate", env["AB_CANDIDATE"]]
+    words = ["swarmlab", "ab"]
+    if candidate := env.get("AB_CANDIDATE", ""):
+        words += ["--candidate", candidate]
     arguments = shlex.split(env.get("AB_ARGUMENTS", ""))
     # `ab` refuses a flag with two values, so one of the further arguments replaces its input.
     given = {argument.partition("=")[0] for argument in arguments}
-    baseline = env.get("AB_BASELINE") or (env["AB_CANDIDATE"] if env.get("AB_BASELINE_REF") else "")
+    baseline = env.get("AB_BASELINE") or (candidate if env.get("AB_BASELINE_REF") else "")
     for flag, value in (
         ("--seeds", env.get("AB_SEEDS") or "30"),
         ("--baseline", baseline),
@@ -39,14 +41,21 @@ def command(env: Mapping[str, str], folder: Path) -> list[str]:
         ("--workload", env.get("AB_WORKLOAD")),
     ):
         words += [flag, value] if value and flag not in given else []
-    for gate in filter(None, map(str.strip, env.get("AB_GATES", "").splitlines())):
+    for gate in _list_lines(env.get("AB_GATES", "")):
         words += ["--gate", gate]
-    if "--baseline-ref" in {*words, *given} and "--allow-new" not in given:
+    has_ref = "--baseline-ref" in {*words, *given}
+    for plugin in _list_lines(env.get("AB_PLUGIN", "")):
+        words += ["--plugin" if has_ref else "--candidate-plugin", plugin]
+    if has_ref and "--allow-new" not in given:
         words.append("--allow-new")
     words += arguments
     for flag, name in (("markdown", "md"), ("html", "html"), ("junit", "xml"), ("json", "json")):
         words += [f"--{flag}", str(folder / f"report.{name}")]
     return words
+
+
+def _list_lines(text: str) -> list[str]:
+    return list(filter(None, map(str.strip, text.splitlines())))
 
 
 def main(env: Mapping[str, str]) -> int:

@@ -37,6 +37,19 @@ class Even(Strategy):
         return Scores(1 / (1 + 100.0 * nodes.tasks_of(group.service) + nodes.tasks))
 """
 
+MOVER = """
+from swarmlab.plugin import hookimpl
+
+aim = "spread"
+
+@hookimpl
+def swarmlab_rebalance(cluster):
+    for task in cluster.movable_tasks:
+        for node in task.targets:
+            if len(node.tasks) <= len(task.node.tasks) - {gap}:
+                return task.move_to(node)
+"""
+
 
 @pytest.fixture
 def step() -> ModuleType:
@@ -200,28 +213,59 @@ def test_example_fails_bad_strategies(
     """The cluster, workload and gates of the example detect strategies that place badly, and pass an equal one."""
     monkeypatch.chdir(tmp_path)
     Path("mine.py").write_text(STRATEGIES)
-    given = yaml.safe_load((ROOT / "examples/ci/github-ab.yml").read_text())["jobs"]["compare"]["steps"][-1]["with"]
-    inputs = {f"AB_{name.upper().replace('-', '_')}": text for name, text in given.items() if name != "baseline-ref"}
+    inputs = read_inputs("github-ab.yml") | {"AB_BASELINE_REF": ""}
     seeds = "6" if code else "10"  # To rule out a loss in a skewed tail takes more seeds than to show a large one.
     words = step.command({**inputs, "AB_CANDIDATE": candidate, "AB_SEEDS": seeds, "AB_ARGUMENTS": "-q"}, tmp_path)
     assert main(words[1 : words.index("--markdown")]) == code
 
 
-def test_action_and_examples_match_the_command(step: ModuleType, env: dict[str, str], tmp_path: Path) -> None:
+def read_inputs(example: str) -> dict[str, str]:
+    """Return the variables that the action gets from an example."""
+    given = yaml.safe_load((ROOT / "examples/ci" / example).read_text())["jobs"]["compare"]["steps"][-1]["with"]
+    return {f"AB_{name.upper().replace('-', '_')}": text for name, text in given.items()}
+
+
+def test_a_plugin_is_in_the_baseline_only_with_a_ref(step: ModuleType, tmp_path: Path) -> None:
+    inputs = {"AB_CANDIDATE": "", "AB_PLUGIN": "./a.py\n zone\n"}
+    alone = build_call(step.command(inputs, tmp_path)[1:]).options
+    assert (alone.candidate, alone.plugin, alone.candidate_plugin) == ([], [], ["./a.py", "zone"])
+    both = build_call(step.command(inputs | {"AB_BASELINE_REF": "main"}, tmp_path)[1:]).options
+    assert (both.plugin, both.candidate_plugin, both.allow_new) == (["./a.py", "zone"], [], True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("old", "new", "code"), [(2, 99, 1), (99, 2, 0)], ids=["worse", "better"])
+def test_the_example_for_plugins_judges_a_mover(step, tmp_path, monkeypatch, capfd, old, new, code):
+    """One of the two versions never moves a task."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    for name in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.chdir(tmp_path)
+    Path("mine.py").write_text(MOVER.format(gap=old))
+    for words in ("init -q", "add .", "commit -qm one"):
+        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split()], check=True)
+    Path("mine.py").write_text(MOVER.format(gap=new))
+    inputs = read_inputs("github-plugin.yml") | {"AB_BASELINE_REF": "HEAD", "AB_ARGUMENTS": "-q --jobs 1"}
+    words = step.command(inputs, tmp_path)
+    assert main(words[1 : words.index("--markdown")]) == code
+    assert f"spread is {'worse' if code else 'better'} than spread@HEAD" in capfd.readouterr().out
+
+
+@pytest.mark.parametrize(("kind", "job"), [("ab", "compare-strategy"), ("plugin", "compare-plugin")])
+def test_action_and_examples_match_the_command(step: ModuleType, tmp_path: Path, kind: str, job: str) -> None:
     """The script gets each input, and the commands of the examples are valid."""
     action = yaml.safe_load((ACTION / "action.yml").read_text())
     [compare] = [each for each in action["runs"]["steps"] if each.get("id") == "compare"]
     assert {f"AB_{name.upper().replace('-', '_')}" for name in action["inputs"]} == set(compare["env"])
     assert step.MARKER == markdown.MARKER
-    workflow = yaml.safe_load((ROOT / "examples/ci/github-ab.yml").read_text())
-    given = workflow["jobs"]["compare"]["steps"][-1]["with"]
-    assert set(given) <= set(action["inputs"])
-    build_call(
-        step.command({f"AB_{name.upper().replace('-', '_')}": text for name, text in given.items()}, tmp_path)[1:]
-    )
+    inputs = read_inputs(f"github-{kind}.yml")
+    assert set(inputs) <= set(compare["env"])
+    github = build_call(step.command(inputs, tmp_path)[1:]).options
     assert build_call(step.command({"AB_CANDIDATE": "a", "AB_ARGUMENTS": "--seeds=4"}, tmp_path)[1:]).options.seeds == 4
-    job = yaml.safe_load((ROOT / "examples/ci/gitlab-ab.yml").read_text())["compare-strategy"]
-    build_call(shlex.split(job["script"][-1])[1:])
+    script = yaml.safe_load((ROOT / f"examples/ci/gitlab-{kind}.yml").read_text())[job]["script"]
+    gitlab = build_call(shlex.split(script[-1])[1:]).options
+    for flag in ("candidate", "plugin", "cluster", "workload", "gate"):
+        assert getattr(gitlab, flag) == getattr(github, flag)
 
 
 def test_the_action_leaves_the_python_of_later_steps(tmp_path: Path) -> None:
