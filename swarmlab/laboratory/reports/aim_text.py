@@ -1,4 +1,4 @@
-"""The sentences about the aim, for reports with several candidates or workloads. Each sentence is said once."""
+"""The sentences about the aim, for reports with several candidates or workloads. Each aim is named once."""
 
 import re
 from collections.abc import Sequence
@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.summary import join_texts, summary_lines
 from swarmlab.laboratory.ab.trial import TrialReport
 
-#: Follows the flag in a sentence that suggests another aim. One example is enough for each flag.
-_SUGGESTION = " would judge "
+#: The sentence that suggests another aim, with its flag. One example is enough for each flag.
+_SUGGESTION = re.compile(r" (--metric \S+) would judge .*")
 
 
 class _Subject(NamedTuple):
@@ -42,15 +42,15 @@ def aim_lines(reports: Sequence[TrialReport], workloads: Sequence[str] = ("",)) 
         if comparison.effects
     }
     subjects: dict[str, list[_Subject]] = {}
-    suggested: dict[str, str] = {}
+    suggestions: dict[str, tuple[str, _Subject]] = {}
     for subject, summary in summaries.items():
-        for sentence in filter(None, re.split(r"(?<=\.) ", summary)):
-            if suggested.setdefault(sentence.partition(_SUGGESTION)[0], sentence) == sentence:
-                subjects.setdefault(sentence, []).append(subject)
-    lines: dict[str, list[str]] = {}
-    for sentence, some in subjects.items():
-        lines.setdefault(_describe_subjects(some, list(summaries)), []).append(sentence)
-    return [start + " ".join(sentences) for start, sentences in lines.items()]
+        if summary:
+            subjects.setdefault(_SUGGESTION.sub("", summary), []).append(subject)
+        if found := _SUGGESTION.search(summary):
+            suggestions.setdefault(found[1], (found[0].lstrip(), subject))
+    for sentence, subject in suggestions.values():
+        subjects[sentence] = [subject]
+    return [_describe_subjects(some, list(summaries)) + text for text, some in subjects.items()]
 
 
 def _describe_subjects(some: Sequence[_Subject], every: Sequence[_Subject]) -> str:

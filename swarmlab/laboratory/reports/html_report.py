@@ -125,14 +125,15 @@ def jobs_html(runs: Mapping[str, RunResult]) -> str:
 
 def _title(report: TrialReport) -> str:
     names = [comparison.candidate for comparison in report.comparisons]
-    return f"{f'{len(names)} candidates' if len(names) > 3 else ' and '.join(names)} against {report.plan.arms[0].name}"
+    return f"{f'{len(names)} candidates' if len(names) > 2 else ' and '.join(names)} against {report.plan.arms[0].name}"
 
 
 def _overview(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
     """Return what several comparisons share: the sentences about their aim, and the curves of a sweep."""
     parts = [f"<p>{escape(line)}</p>" for line in aim_lines(reports, workloads)]
     note = (
-        "<p class=note>Points are means over the seeds. Bars are the intervals of their distance from the baseline.</p>"
+        "<p class=note>Points are means over the seeds. Bars are the intervals of their distance from the baseline. "
+        "A point on a dotted vertical line has no interval.</p>"
     )
     for place, (title, grid) in enumerate(one for one in sweep_curves(reports, workloads) if one.grid.charts):
         parts += [f"<h2>{escape(title)}</h2>", "" if place else note, _plot(grid)]

@@ -197,8 +197,10 @@ def _value_axis(effects: Sequence[MetricChange], factor: float, unit: str) -> Ch
 
 
 def _interval_marks(x: float, ends: Sequence[float], axis: ChartAxis, bar: float, colour: str) -> Iterator[ChartMark]:
-    """Yield a line for an interval, and a bar for each of its ends that is within the axis."""
-    if ends and ends[0] < ends[1]:
+    """Yield a line for an interval with a bar for each end within the axis; without an interval, a dotted line."""
+    if not ends:  # A bare point would look certain.
+        yield ChartMark((x, x), (axis.first, axis.last), colour, ":", width=0.6)
+    elif ends[0] < ends[1]:
         yield ChartMark((x, x), [min(max(end, axis.first), axis.last) for end in ends], colour, width=1)
         for end in ends:
             if axis.first <= end <= axis.last:

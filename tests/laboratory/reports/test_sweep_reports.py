@@ -69,8 +69,8 @@ def test_a_sentence_about_some_comparisons_names_them():
     report = a_report(*values("k", "1", "2", "3"), aims=[hint.format(0.5), hint.format(0.6), "It is declared."])
     assert aim_lines([report]) == [
         f"For new k=1 and new k=2: {AIM}",
-        "For new k=1: --metric packing would judge that it is 0.5.",
         "For new k=3: It is declared.",
+        "For new k=1: --metric packing would judge that it is 0.5.",
     ]
     reports = [a_report({}), a_report({}, aims=["Jobs end early."])]
     assert aim_lines(reports, ["a", "b"]) == [f"On a: {AIM}", "On b: Jobs end early."]
@@ -84,6 +84,7 @@ def test_a_curve_has_the_aim_with_intervals_the_baseline_and_the_price():
     assert lines_of(aim) == {"old (baseline)": [50, 50], "new": [48, 47, 49]}
     assert [mark.y for mark in aim.marks if mark.x == (4, 4)] == [pytest.approx([48.5, 49.2])]
     assert lines_of(price)["new"] == [2, 3, 1]
+    assert [sum(mark.style == ":" for mark in chart.marks) for chart in grid.charts] == [0, 3], "moves lack intervals"
 
 
 @pytest.mark.parametrize(
