@@ -39,6 +39,8 @@ class Release(NamedTuple):
     swarm: Mapping[str, int] = {"agent": 4, "web": 4}
     #: Whether the rebalancer of the cluster `alone` is paused.
     is_paused: bool = True
+    #: Whether its services differ from those of the release before.
+    has_new_services: bool = False
 
     @property
     def folder(self) -> Path:
@@ -60,14 +62,22 @@ class Release(NamedTuple):
             files.extraction_filter = getattr(tarfile, "data_filter", None)  # Filters came with Python 3.11.4.
             for member in files:
                 member.mode |= 0o200  # Some files were read-only when they were packed.
-            files.extractall(folder)
+            # The links lead from ended tasks to volumes, by paths of the machine that stored them.
+            files.extractall(folder, [member for member in files if not member.issym()])
 
 
 RELEASES = (
     Release(
-        "v1", "0.1.0", "c88a149", (7, 0), alone={"agent": 2, "once": 0, "web": 6}, swarm={"web": 4}, is_paused=False
+        "v1",
+        "0.1.0",
+        "c88a149",
+        (7, 0),
+        alone={"agent": 2, "once": 0, "web": 6},
+        swarm={"web": 4},
+        is_paused=False,
+        has_new_services=True,
     ),
-    Release("v2", "0.2.0", "c5ae0875", (5, 2)),
+    Release("v2", "0.2.0", "c5ae0875", (5, 2), has_new_services=True),
     Release("v3", "0.3.0", "9a52a936", (7, 2)),
     Release("v4", "0.3.0", "e66017d7", (6, 2), repeated=("job-results",)),
     Release("v5", "0.4.0", "65868993", (4, 2), repeated=("job-results",)),

@@ -3,21 +3,28 @@
 import json
 import signal
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 from command_line import SWARMLAB, run_command
-from compat.releases import RELEASES, Release, find_lost_fields, for_each_release
+from compat.releases import RELEASES, Release, find_lost_fields, for_each_release, list_fields
 from waiting import PATIENCE_SECONDS, wait_until
 
-#: The addresses of the managers are stored, so only one cluster can run at a time.
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("stored_clusters")]
+pytestmark = pytest.mark.live
 
+#: The ports of managers and services are stored, so only one cluster of each kind can run at a time.
+one_local_cluster, one_swarm = map(pytest.mark.xdist_group, ("stored_local_clusters", "stored_swarms"))
 #: The stored services publish port 8080, which other programs may have at 127.0.0.1.
-OWN_ADDRESS = "--publish-addr=127.0.30.1"
+LOCAL_ADDRESS, SWARM_ADDRESS = "--publish-addr=127.0.30.1", "--publish-addr=127.0.30.2"
+#: The stored tasks ended with their nodes, but count as running until later ones replace them.
+BEGUN = datetime.now(UTC)
+#: States of a task that its node has prepared. The restart delay and the health check take ten more seconds.
+PREPARED = ("ready", "starting", "running")
+RUNNING = ("running",)
 KINDS = ("service", "secret", "config", "network", "node")
 POLICY_FLAGS = ("--strategy=rebalance", "--set=price=0.1", "--plugin=plugins/not_on_n3.py")
 
@@ -42,8 +49,8 @@ def run_alone(release: Release, folder: Path) -> Iterator[Path]:
     release.unpack(folder, "alone")
     socket = folder / "s"
     flags = ["--strategy=rebalance", "--executor=process", "--workers=3", "--metrics=off", "--state-dir=alone"]
-    with run_processes(folder, [*flags, f"--socket={socket}", OWN_ADDRESS]):
-        wait_for_tasks(socket, release.alone)
+    with run_processes(folder, [*flags, f"--socket={socket}", LOCAL_ADDRESS]):
+        wait_for_tasks(socket, release.alone, PREPARED)
         yield socket
 
 
@@ -52,7 +59,7 @@ def run_nodes(release: Release, archive: str, folder: Path, *flags: str) -> Iter
     """Run a process for each node of a swarm, and yield their sockets."""
     release.unpack(folder, archive)
     nodes = sorted((folder / archive).glob("n[0-9]"))
-    daemon = ["daemon", "--executor=process", "--tick=100", OWN_ADDRESS, *flags]
+    daemon = ["daemon", "--executor=process", "--tick=100", SWARM_ADDRESS, *flags]
     sockets = [node / "swarmlab.sock" for node in nodes]
     with run_processes(folder, *([*daemon, f"--state-dir={node.relative_to(folder)}"] for node in nodes)):
         yield sockets
@@ -74,21 +81,29 @@ def to_specs(objects: list[dict[str, Any]]) -> dict[str, Any]:
     return {each["id"]: each["spec"] for each in objects}
 
 
-def list_running(socket: Path, *services: str) -> list[dict[str, Any]]:
-    tasks = read(socket, "service", "ps", "--filter=state=running", *services)
-    return [task for task in tasks if task["desired_state"] == "running"]
+def list_nodes(socket: Path, service: str, states: tuple[str, ...] = RUNNING) -> list[str]:
+    """Return the node of each new task of a service that has one of these states."""
+    return [
+        task["node"]
+        for task in read(socket, "service", "ps", service)
+        if task["status"]["state"] in states and datetime.fromisoformat(task["meta"]["created_at"]) > BEGUN
+    ]
 
 
-def wait_for_tasks(socket: Path, wanted: dict[str, int]) -> None:
-    """Wait until the services have these numbers of running tasks."""
+def wait_for_tasks(socket: Path, wanted: dict[str, int], states: tuple[str, ...] = RUNNING) -> None:
+    """Wait until the services have these numbers of new tasks."""
 
     def count() -> dict[str, int]:
-        names = [task["name"].partition(".")[0] for task in list_running(socket, *wanted)]
-        return {name: names.count(name) for name in wanted}
+        return {service: len(list_nodes(socket, service, states)) for service in wanted}
 
-    wait_until(lambda: count() == wanted, count, pause=0.1)
+    wait_until(lambda: count() == wanted, count, pause=0.2)
 
 
+def wait_until_none(find: Callable[[], set[str]]) -> None:
+    wait_until(lambda: not find(), find, pause=0.2)
+
+
+@one_local_cluster
 @for_each_release()
 def test_a_cluster_of_one_process_starts_from_its_directory(release, tmp_path):
     stored = {kind: to_specs(release.read_json(f"expect/alone-{kind}.json")) for kind in KINDS}
@@ -96,7 +111,12 @@ def test_a_cluster_of_one_process_starts_from_its_directory(release, tmp_path):
     (web,) = (spec for spec in stored["service"].values() if spec["annotations"]["name"] == "web")
     web["replicated"]["replicas"] = release.alone["web"]
     with run_alone(release, tmp_path) as socket:
-        assert {kind: to_specs(inspect_all(socket, kind)) for kind in KINDS} == stored
+        for kind in KINDS:
+            objects = inspect_all(socket, kind)
+            assert to_specs(objects) == stored[kind]
+            lost = list_fields(release.read_json(f"expect/alone-{kind}.json")) - list_fields(objects)
+            # Only a node with a problem has a message, and the scaling has cleared the status of an update.
+            assert not [field for field in lost if not field.startswith(("status.message", "update_status"))]
         assert [chosen["name"] for chosen in read(socket, "strategy", "show")] == ["binpack"]
         assert bool(read(socket, "rebalance", "status").get("paused")) == release.is_paused
         assert not (tmp_path / "alone/workers").exists()
@@ -105,27 +125,30 @@ def test_a_cluster_of_one_process_starts_from_its_directory(release, tmp_path):
         assert not [name for name in names for content in files if name in content]
 
 
+@one_local_cluster
 def test_the_outputs_of_a_cluster_keep_their_fields(tmp_path):
-    with run_alone(RELEASES[-1], tmp_path) as socket:
+    newest = RELEASES[-1]
+    with run_alone(newest, tmp_path) as socket:
+        wait_for_tasks(socket, newest.alone)
+        for name, words in (
+            ("expect/alone-strategy.json", "strategy show"),
+            ("expect/alone-tasks.json", "service ps web agent once"),
+        ):
+            assert list_fields(newest.read_json(name)) - list_fields(read(socket, *words.split())) == set(), words
+        plans = [read(socket, "plan", "scale", f"web={count}") for count in (7, 5)]
+        assert find_lost_fields("forecast.json", plans) <= {"notes"}  # A converged cluster has none.
 
-        def wait_for_fields(name, *commands, optional=frozenset()):
-            """The stored tasks count as running until they restart, and the outputs meanwhile have fewer fields."""
-
-            def lost():
-                return find_lost_fields(name, [read(socket, *words.split()) for words in commands]) - optional
-
-            wait_until(lambda: not lost(), lost, pause=0.2)
-
-        for kind in KINDS:
-            assert find_lost_fields(f"expect/alone-{kind}.json", inspect_all(socket, kind)) == set(), kind
-        wait_for_fields("expect/alone-strategy.json", "strategy show")
-        wait_for_fields("expect/alone-rebalance.json", "rebalance status")
-        wait_for_fields("expect/alone-tasks.json", "service ps web agent once")
-        wait_for_fields("forecast.json", "plan scale web=7", "plan scale web=5", optional={"notes"})
+        stored, paused = newest.read_json("expect/alone-rebalance.json"), read(socket, "rebalance", "status")
+        assert [plan["at"] for plan in paused["plans"]] == [plan["at"] for plan in stored["plans"]]
         assert run_command(["strategy", "set", "rebalance"], socket).code == 0
-        wait_for_fields("rebalance-plan.json", "rebalance plan")
+        wait_until_none(lambda: find_lost_fields("rebalance-plan.json", read(socket, "rebalance", "plan")))
+        # The results of single moves are not stored, so the status needs a new plan.
+        assert run_command(["rebalance", "resume"], socket).code == 0
+        run_command(["rebalance", "apply"], socket)  # An automatic plan may come first.
+        wait_until_none(lambda: list_fields(stored) - list_fields([paused, read(socket, "rebalance", "status")]))
 
 
+@one_swarm
 @for_each_release()
 def test_locked_managers_start_from_their_directories(release, tmp_path):
     """Three managers and a worker. New tasks run on all four nodes."""
@@ -135,37 +158,29 @@ def test_locked_managers_start_from_their_directories(release, tmp_path):
             wait_until(
                 lambda socket=socket: run_command(["swarm", "unlock"], socket, key).code == 0, socket.exists, 0.1
             )
-        wait_for_tasks(sockets[0], release.swarm)
+        wait_for_tasks(sockets[0], release.swarm, PREPARED)
         for kind in KINDS:
             assert to_specs(inspect_all(sockets[0], kind)) == to_specs(release.read_json(f"expect/swarm-{kind}.json"))
         create = ["service", "create", "--detach", "--name=new", "--mode=global", "any", "sleep", "1000"]
         assert run_command(create, sockets[0]).code == 0
-        wait_for_tasks(sockets[0], {"new": 4, **release.swarm})
-
-
-def wait_for_new_tasks(release: Release, socket: Path) -> None:
-    """Wait until the tasks of the stack run again. They ended with their nodes."""
-    (stored,) = release.read_json("expect/policy-tasks.json")
-    wait_until(
-        lambda: [task for task in list_running(socket, "shop_db") if task["id"] != stored["id"]],
-        lambda: read(socket, "service", "ps", "shop_db"),
-        pause=0.1,
-    )
+        wait_for_tasks(sockets[0], {"new": 4})
+        if release.has_new_services:
+            wait_for_tasks(sockets[0], release.swarm)
 
 
 def read_findings(socket: Path) -> list[str]:
     return run_command(["doctor"], socket).lines
 
 
+@one_swarm
 @for_each_release("expect/policy-strategy.json")
 def test_managers_with_their_flags_keep_policy_data_and_pauses(release, tmp_path):
     release.unpack(tmp_path)
     services = to_specs(release.read_json("expect/policy-service.json"))
     with run_nodes(release, "policy", tmp_path, *POLICY_FLAGS) as (socket, *_):
-        wait_for_new_tasks(release, socket)
-        wait_for_tasks(socket, {"shop_db": 1, "shop_web": 4})
-        assert [task["node"] for task in list_running(socket, "shop_db")] == ["n2"]
-        assert "n3" not in {task["node"] for task in list_running(socket, "shop_web")}
+        wait_for_tasks(socket, {"shop_db": 1, "shop_web": 4}, PREPARED)
+        assert list_nodes(socket, "shop_db", PREPARED) == ["n2"]
+        assert "n3" not in list_nodes(socket, "shop_web", PREPARED)
         findings = read_findings(socket)
         assert len([line for line in findings if "n1" in line.partition("shop_db")[2]]) == 1, findings
         assert not [line for line in findings if "not_on_n3" in line]
@@ -181,6 +196,7 @@ def test_managers_with_their_flags_keep_policy_data_and_pauses(release, tmp_path
         assert find_lost_fields("expect/policy-rebalance.json", status) == set()
 
 
+@one_swarm
 @for_each_release("expect/policy-strategy.json")
 def test_managers_without_flags_follow_the_stored_policy(release, tmp_path):
     (stored,) = release.read_json("expect/policy-strategy.json")
