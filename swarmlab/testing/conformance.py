@@ -86,9 +86,8 @@ def conformance(
 
         run = create_run(workload, strategy, plugins, parameters or {}, seed=seed, cluster=cluster, horizon=end)
         states, error, notes, own = sample_run(run, known)
-        busy = list_busy(states)
-        unusual = list(list_unusual(busy[-1], rng))
-        tried: list[AnyCase] = [*states, *(vary(rng.choice(busy), rng) for _ in range(cases)), *unusual]
+        unusual = list(list_unusual(list_busy(states)[-1], rng))
+        tried: list[AnyCase] = [*states, *(vary(states, rng) for _ in range(cases)), *unusual]
         if error is not None:
             suite.add_run_error(error, states[-1])
         suite.run(strategy, with_default_plugins(plugins), own, tried, tried)
@@ -149,8 +148,8 @@ class _Suite:
     def __init__(self, names: Sequence[str], catalog: Catalog) -> None:
         self._catalog = catalog
         self._results = {name: Result(check=name, promise=CHECKS[name][0]) for name in names}
-        #: {what makes a cluster unusual: the first error on such a one}
-        self._oddities: dict[str, str] = {}
+        #: {what makes a cluster unusual: the smallest such cluster with an error, and that error}
+        self._oddities: dict[str, tuple[AnyCase, str]] = {}
         self.warnings: list[str] = []
         self.moves = 0
         #: Whether the code may only lack the cluster that it was written for.
@@ -196,6 +195,7 @@ class _Suite:
                 if strategy in found:
                     self._update(name, broken=found[strategy][0], case=str(found[strategy][1] or ""))
                 self._update(name, cases=len(tried), skipped=len(tried) - len(repeatable))
+        self._report_oddities()
         self._add_warnings(first, repeatable)
 
     def _add_warnings(self, subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> None:
@@ -262,15 +262,20 @@ class _Suite:
             found = run(smaller) if failure.check != UNUSUAL or smaller.oddity == case.oddity else None
             return found.text if found is not None and found.check == failure.check else ""
 
-        if failure.check == UNUSUAL and failure.text in self._results.get(_CONTRACT, self._results[UNUSUAL]).broken:
-            return  # The same error needs no unusual cluster.
-        if not self._results[failure.check].broken:
-            least, text = shrink(case, failure.text, breaks)
-            failure = failure._replace(text=text)
-            self._update(failure.check, broken=text, case=str(least))
         if failure.check == UNUSUAL:
-            self._oddities.setdefault(case.oddity, failure.text)
-            self._update(UNUSUAL, broken="\n".join(f"with {what}: {text}" for what, text in self._oddities.items()))
+            if case.oddity not in self._oddities:
+                self._oddities[case.oddity] = shrink(case, failure.text, breaks)
+        elif not self._results[failure.check].broken:
+            least, text = shrink(case, failure.text, breaks)
+            self._update(failure.check, broken=text, case=str(least))
+
+    def _report_oddities(self) -> None:
+        """Give `UNUSUAL` the errors that no other check has found without an unusual cluster."""
+        known = {result.broken for result in self.results}
+        own = [(oddity, case, text) for oddity, (case, text) in self._oddities.items() if text not in known]
+        if own:
+            lines = [f"with {oddity}: {text}" for oddity, _, text in own]
+            self._update(UNUSUAL, broken="\n".join(lines), case=str(own[0][1]))
 
     def _update(self, name: str, **fields: Any) -> None:
         self._results[name] = replace(self._results[name], **fields)

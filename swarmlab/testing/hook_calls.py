@@ -16,7 +16,7 @@ from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.move_trials import AGE, propose_moves, run_placed_tasks
 from swarmlab.testing.random_clusters import random_case
 from swarmlab.testing.sampled_case import AnyCase, SampledCase
-from swarmlab.testing.variations import list_busy, vary
+from swarmlab.testing.variations import vary
 
 if TYPE_CHECKING:
     from swarmlab.control_plane.virtual.simulation import CommittingCluster
@@ -119,8 +119,7 @@ def draw_variation(run: "Run", catalog: Catalog | None) -> tuple[SampledCase, Ho
     """Return a random variation of a state of the run, and a new host for it. Raises the errors of `sample_run`."""
     from swarmlab.testing.sampled_run import load_host, sample_run
 
-    rng = random.Random(run.seed)
-    return vary(rng.choice(list_busy(sample_run(run, catalog).states)), rng), load_host(run, catalog)
+    return vary(sample_run(run, catalog).states, random.Random(run.seed)), load_host(run, catalog)
 
 
 def _to_named_call(hook: str, plugin: str, arguments: Mapping[str, Any], answer: object) -> HookCall:

@@ -32,6 +32,8 @@ class SampledCase:
     usage: UsageHistory | None = None
     #: What makes the cluster unusual; empty if nothing does.
     oddity: str = ""
+    #: Whether the run has proposed moves in the state that this is from.
+    has_moves: bool = False
     #: The cluster before the last change.
     parent: "SampledCase | None" = None
 

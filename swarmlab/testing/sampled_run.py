@@ -152,7 +152,9 @@ class _StateSampler:
         cases = []
         for state in (*states, self._to_state(self.cluster.view, events.now)):
             when = api.format_duration(api.seconds(round((state.now - events.start) / api.SECOND)))
-            case = SampledCase((f"{self._name} at {when}",), state.snapshot, state.now, state.usage)
+            case = SampledCase(
+                (f"{self._name} at {when}",), state.snapshot, state.now, state.usage, has_moves=bool(state.nodes)
+            )
             case = _cut(case.with_change("", _list_settling(case.snapshot)), state.nodes, self._rng)
             is_placing = any(task.status.state is api.TaskState.PENDING for task in case.snapshot.tasks())
             cases.append(case.with_wait(SETTLE) if is_placing and not state.nodes else case)
@@ -208,4 +210,4 @@ def _cut(case: SampledCase, first: Collection[api.NodeId], rng: random.Random) -
         return case
     cut = case.with_change("", actions, oddity=oddity)
     story = f"{case.story[0]}, cut to {count} nodes and {cut.snapshot.count(api.Task)} tasks"
-    return SampledCase((story,), cut.snapshot, cut.now, cut.usage, oddity)
+    return SampledCase((story,), cut.snapshot, cut.now, cut.usage, oddity, cut.has_moves)

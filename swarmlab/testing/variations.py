@@ -10,7 +10,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.plugin import MoveRules
 from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
+from swarmlab.plugin.move_rules import ONE_REPLICA
 from swarmlab.scheduling.scheduler.columns.demand import job_of
 from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.sampled_case import SampledCase
@@ -31,8 +33,13 @@ def list_busy(states: Sequence[SampledCase]) -> Sequence[SampledCase]:
     return [state for state in states if state.snapshot.count(api.Task)] or states
 
 
-def vary(case: SampledCase, rng: random.Random) -> SampledCase:
-    """Return the cluster after a few random changes."""
+def vary(states: Sequence[SampledCase], rng: random.Random) -> SampledCase:
+    """Return one of the states after a few random changes.
+
+    Half of the results are from a state with moves, if there is one: a mover may act in few states of its run.
+    """
+    moving = [state for state in states if state.has_moves]
+    case = rng.choice(moving if moving and rng.random() < 0.5 else list_busy(states))
     wanted = len(case.story) + rng.randint(1, MOST_CHANGES)
     for change in rng.sample(_CHANGES, len(_CHANGES)):
         if len(case.story) < wanted and (changed := change(case, rng)) is not None:
@@ -53,7 +60,8 @@ def list_unusual(case: SampledCase, rng: random.Random) -> Iterator[SampledCase]
             found.append(_add_tasks(joined, rng) or joined)
         stops = [action for node in ready for action in _close_node(case, _with_state(node, api.NodeState.DOWN))]
         found.append(case.with_change("all nodes fail", stops, oddity="no ready node"))
-    removals = [api.Delete(type(one), one.id) for one in (*view.tasks(), *view.services())]
+    removals: list[api.Action] = [api.Delete(api.Task, task.id) for task in view.tasks()]
+    removals += [api.Delete(api.Service, service.id) for service in view.services()]
     found.append(case.with_change("all services are removed", removals, oddity="no tasks"))
     yield from (one.with_wait(SETTLE) for one in found if one is not None)
 
@@ -189,6 +197,17 @@ def _relocate(
     return case.with_change(text, actions) if actions else None
 
 
+def _free_single_replicas(case: SampledCase, _: random.Random) -> SampledCase | None:
+    """Lift the guard that most often hides all tasks of a small scenario from its mover."""
+    actions = []
+    for service in case.snapshot.services():
+        names = service.spec.annotations
+        if service.spec.replicated == api.ReplicatedService(1) and MoveRules.ALLOW not in names.labels:
+            names = replace(names, labels={**names.labels, MoveRules.ALLOW: ONE_REPLICA})
+            actions.append(api.Update(replace(service, spec=replace(service.spec, annotations=names))))
+    return case.with_change("single replicas may move", actions) if actions else None
+
+
 def _add_unlabelled_service(case: SampledCase) -> SampledCase | None:
     model = next((task for task in _list_loose(case) if task.service_id), None)
     if model is None or (service := case.snapshot.service(model.service_id)) is None:
@@ -251,6 +270,6 @@ def _pass_time(case: SampledCase, rng: random.Random) -> SampledCase:
 
 _CHANGES: tuple[_Change, ...] = (
     *(_join_node, _lose_node, _empty_node, _enlarge_node),
-    *(_add_tasks, _remove_task, _place_again, _scatter_tasks, _crowd_tasks),
+    *(_add_tasks, _remove_task, _place_again, _scatter_tasks, _crowd_tasks, _free_single_replicas),
     *(_change_usage, _pass_time),
 )

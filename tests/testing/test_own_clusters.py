@@ -107,19 +107,29 @@ def test_a_variation_finds_what_the_run_does_not():
     assert " fails" in case or " is drained" in case
 
 
-@pytest.mark.parametrize(
-    ("when", "parameters", "moves"),
-    [
-        ("task.measured_cpus > 1", {}, True),
-        ("task.service == 'lone'", {}, False),
-        ("task.service == 'lone'", {"rebalancer.allow": "one-replica"}, True),
-    ],
-)
-def test_moves_are_checked_with_the_usage_and_the_settings_of_the_run(when, parameters, moves):
-    report = check(TO_C.format(when=when), parameters, workload="own.yml", cases=0, checks=["moves-planned"])
-    assert report.passed
-    assert (report.moves > 0, "none was checked" in report.warning) == (moves, not moves)
-    assert moves or "one-replica" in report.warning
+def plan_moves(when, parameters=None):
+    return check(TO_C.format(when=when), parameters, workload="own.yml", cases=0, checks=["moves-planned"])
+
+
+def test_moves_are_checked_with_the_usage_of_the_run():
+    assert plan_moves("task.measured_cpus > 1").moves
+    assert "none was checked" in plan_moves("task.measured_cpus > 2").warning
+
+
+def test_moves_are_checked_with_the_settings_of_the_run():
+    when = "task.service == 'lone' and len(cluster.service('lone').tasks) == 1"
+    guarded = plan_moves(when)
+    assert (guarded.moves, "one-replica" in guarded.warning) == (0, True)
+    assert plan_moves(when, {"rebalancer.allow": "one-replica"}).moves
+
+
+def test_a_variation_lets_a_single_replica_move():
+    assert check(
+        TO_C.format(when="cluster.service(task.service).replicas == 1"),
+        workload="own.yml",
+        cases=30,
+        checks=["moves-planned"],
+    ).moves
 
 
 def test_a_move_without_room_is_named_in_the_authors_words():
@@ -134,7 +144,7 @@ def test_a_move_without_room_is_named_in_the_authors_words():
 
 def test_variations_are_valid_clusters():
     states, rng = sample_run(create_run("own.yml", "spread", (), {}), None).states, random.Random(1)
-    for case in [*(vary(rng.choice(states), rng) for _ in range(40)), *list_unusual(states[-1], rng)]:
+    for case in [*(vary(states, rng) for _ in range(40)), *list_unusual(states[-1], rng)]:
         view, accounting = case.snapshot, NodeAccounting(case.snapshot.nodes())
         for task in view.tasks():
             if task.status.state is api.TaskState.RUNNING:

@@ -120,7 +120,12 @@ def _run_checks(
         raise api.InvalidSpec(
             f"{queue} is a queue, whose checks have their own jobs; 'sim run --queue' runs it on yours"
         )
-    own = {"strict": bool(options.strict), "workload": workload, "cluster": options.cluster or "", "horizon": horizon}
+    own: dict[str, Any] = {
+        "strict": bool(options.strict),
+        "workload": workload,
+        "cluster": options.cluster or "",
+        "horizon": horizon,
+    }
     of_code = {key: text for key, text in parameters.items() if not (workload and key.startswith(SETTING_PREFIX))}
     hooks = Host.load(strategy, plugins, of_code, catalog=catalog).hooks if plugins and not queue else None
     if not queue and not (hooks and (hooks.simulation_plugins or hooks.powers)):
