@@ -18,7 +18,8 @@ def find_wrong_shortcuts(host: Host, groups: Sequence[Group], view: ClusterView)
     """Yield a sentence for each declaration or rule that does not hold on this cluster."""
     for group in groups:
         yield from _check_hooks(host, group, view)
-    yield from _check_plans(host, groups, view)
+    # The tasks of a job are placed all or none, so never one by one.
+    yield from _check_plans(host, [group for group in groups if not group.job], view)
 
 
 def _read_results(host: Host, group: Group, view: ClusterView, plugin: str) -> list[object]:

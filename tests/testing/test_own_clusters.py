@@ -155,6 +155,12 @@ def test_variations_are_valid_clusters():
         assert str(pickle.loads(pickle.dumps(case))) == str(case)
 
 
+def test_jobs_that_wait_as_a_whole_are_no_fault():
+    workload = "poisson:rate=2/m,tasks=40,batch=choice:1:8 | jobs"
+    report = conformance("spread", cases=2, checks=QUICK, workload=workload, cluster="3x4cpu/16GiB", strict=True)
+    assert report.passed, str(report)
+
+
 def test_a_large_cluster_is_cut():
     run = create_run("services:count=2,replicas=60", "spread", (), {}, cluster="50x8cpu/16GiB")
     for state in sample_run(run, None).states:
