@@ -12,7 +12,7 @@ from command_line import run_command
 from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory import run_workload
-from swarmlab.laboratory.experiment import usage_meter
+from swarmlab.laboratory.experiment import run_metrics, usage_meter
 from swarmlab.laboratory.experiment.measures import find_metric
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
@@ -245,6 +245,7 @@ def test_terms_that_one_arm_lacks_need_a_measure():
 def test_the_metrics_of_usage_are_sums_over_each_second_after_the_warm_up(seed, few_instants, monkeypatch):
     """The tasks a and c share a node, b and d share the other, and e fits on neither."""
     monkeypatch.setattr(usage_meter, "_FEW_INSTANTS", few_instants)
+    monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 3)  # So that several rows lie between two samples.
     rng, rows, present, sums = random.Random(seed), "", {}, np.zeros((3, 2))
     overloaded = 0
     for second in range(150):
@@ -252,13 +253,13 @@ def test_the_metrics_of_usage_are_sums_over_each_second_after_the_warm_up(seed, 
             cpus, gib = rng.randint(1, 7) / 4, rng.choice([1, 2, 3, ""] if second else [1])
             present[name] = np.array([cpus, gib or present[name][1]])
             rows += f"{second},{name},,{cpus},{gib and f'{gib}GiB'}\n"
-        if second >= 70:
+        if second >= 76:  # The warm-up ends between two samples.
             excess = [np.maximum(present[one] + present[other] - (2, 4), 0) for one, other in ("ac", "bd")]
             overloaded += sum(each.any() for each in excess)
             sums += sum(excess) + present["e"], present["e"], sum(present.values())
     workload = write(rows + "150,a,,1,\n", f"{FOUR}4ns,,1,e,0,\n".replace(",0,", ",0.75,"))
-    found = run(workload, horizon="150s", warmup="70s")
+    found = run(workload, horizon="150s", warmup="76s")
     unserved, waiting, demand = sums
     names = "overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting"
-    wanted = overloaded / 160, *(unserved / demand), waiting[0] / demand[0]
+    wanted = overloaded / (2 * 74), *(unserved / demand), waiting[0] / demand[0]
     assert [found[name] for name in names] == pytest.approx(wanted)
