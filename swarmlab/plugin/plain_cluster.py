@@ -177,6 +177,7 @@ class ViewReader(TableReader):
     def measure_task(self, task: TaskView) -> tuple[int, int]:
         if not task.node_id:
             return self._usage.need_nano_cpus, self._usage.need_memory_bytes
+        self.has_read_time = bool(self.has_read_time or self.view.usage_source)
         found: TaskUsage | Reservation = self.objects.task_usage.get(task.id, task.reservation)
         return found.nano_cpus, found.memory_bytes
 

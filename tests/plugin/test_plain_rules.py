@@ -44,6 +44,7 @@ def read_from(function, *others, nodes=NODES):
         (lambda task, node: node.measured_memory_gib, True, True),
         (lambda task, node: task.measured_cpus, True, True),
         (lambda task, node: task.measured_memory_gib, True, True),
+        (lambda task, node: [each.measured_cpus for each in node.tasks], True, True),
         (lambda task, node: task.age_seconds, False, True),
         (lambda task, node: [each.age_seconds for each in node.tasks], False, True),
         (lambda task, node: (task.age_seconds, node.measured_cpus), False, True),
@@ -306,3 +307,11 @@ def test_a_full_cache_of_costs_begins_again(monkeypatch):
     monkeypatch.setattr(plain_form, "MOST_COSTS", 3)
     assert [view.node_costs(view.node_contents()).tolist() for _ in range(2)] == [[0, 0, 0]] * 2
     assert calls == ["n0", "n1", "n2"] * 2
+
+
+def test_the_tasks_of_a_candidate_have_the_name_and_the_labels_of_their_service():
+    db, seen = a_service("db", labels={"team": "red"}), []
+    host = a_host(cost=lambda node: seen.extend((task.service, task.labels) for task in node.tasks))
+    view, _ = read_view(host, NODES, db, a_task("u", db, node="n1", state=TaskState.RUNNING))
+    view.node_costs(view.node_contents())
+    assert seen == [("web", {}), ("db", {"team": "red"})]

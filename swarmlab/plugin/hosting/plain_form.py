@@ -281,7 +281,7 @@ class _CandidateReader(ViewReader):
         contents, tasks = self._contents, list[TaskView]()
         counts = contents.counts[:, self._number].tolist()
         node = self.objects.nodes[contents.node.item(self._number)].id
-        blank = TaskView.of_group(Group(id=""), node)
+        blank = replace(TaskView.of_group(Group(id=""), node), kind=None)
         for service in (self.objects.services[each] for each, row in self._rows.items() if counts[row]):
             if not service.is_node_bound:
                 task = replace(blank, service=service.id, reservation=service.reservation, image=service.image)
