@@ -76,7 +76,8 @@ def read_durations() -> dict[str, SlowTest]:
 
 def write_durations(tests: Mapping[str, SlowTest]) -> None:
     lines = (
-        " ".join([f"{line.seconds:.1f}", test, *_format_ranges(line.cases or ())]) for test, line in sorted(tests.items())
+        " ".join([f"{line.seconds:.1f}", test, *_format_ranges(line.cases or ())])
+        for test, line in sorted(tests.items())
     )
     DURATIONS.write_text(HEAD + "".join(f"{line}\n" for line in lines))
 

@@ -14,7 +14,6 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
-from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.runs import (
@@ -28,6 +27,7 @@ from swarmlab.laboratory.experiment.runs import (
 )
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import to_parameters
+from swarmlab.laboratory.reports.aim_text import verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
@@ -175,7 +175,7 @@ def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
 
 def _to_result(report: TrialReport) -> ComparisonResult:
     lines = [report.replay.describe()] if report.replay else []
-    lines += [line for comparison in report.comparisons for line in summary_lines(comparison)]
+    lines += verdict_lines(report)
     failures = (f"{one.arm} failed at seed {one.seed}: {one.error}" for one in report.failures)
     return ComparisonResult(
         verdict=report.verdict,

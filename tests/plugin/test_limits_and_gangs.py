@@ -183,7 +183,7 @@ SETTINGS: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("plugin", SETTINGS)
 def test_shipped_plugins_conform(plugin: str) -> None:
     others = [check for check in CHECKS if check != "hash-seed"]
-    report = conformance("spread", [plugin], SETTINGS[plugin], cases=8, checks=others)
+    report = conformance("spread", [plugin], SETTINGS[plugin], cases=8, checks=others, strict=True)
     assert report.passed, f"\n{report}"
 
 

@@ -470,7 +470,7 @@ _DEFINITIONS = {
             TITLE,
             VERDICT,
             Label("summary", of="the verdict as a sentence"),
-            Label("conditions", of="seeds, confidence and workload of the runs"),
+            Label("conditions", of="aim, seeds, confidence and workload of the runs"),
             unit="",
             shown_by="run",
         ),

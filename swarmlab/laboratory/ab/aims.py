@@ -33,6 +33,8 @@ GENERAL_AIMS = {
     ),
     "pack": _GeneralAim("a dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
 }
+#: First words of the metrics above that describe the load as a share.
+SHARES_OF_AIMS = ("imbalance", "headroom", "packing")
 #: The aim of a workload with jobs. Shares of the cluster would punish jobs that run faster.
 JOB_TIMES = ("completion_seconds_mean:lower", "slowdown_mean:lower")
 _WANTED = 'wanted: "spread", "pack", or a metric of the runs with its direction, such as "imbalance_memory:lower"'

@@ -33,7 +33,7 @@ LIGHT = Run(
 )
 #: Some nodes are overloaded at times, at some seeds more than at others.
 UNEVEN = Run(
-    cluster="5x6cpu/16GiB",
+    cluster="4x6cpu/16GiB",
     workload="services:count=6,replicas=4,cpu=0.5 | usage:cpu=uniform:0.5:4,span=1h",
     strategy="spread",
     limits=CandidateLimits(in_process=True),
@@ -44,7 +44,7 @@ MOVERS = {
     for effect, name in (("gain", "Relieve"), ("loss", "Crowd"))
 }
 #: Metrics that are made worse, as far as their values allow it.
-_WORSENED = ("pending_seconds_p99", "allocation", "fragmentation", "imbalance", "restarts", "moves", "unplaced")
+_WORSENED = ("pending_seconds_p99", "allocation", "fragmentation", "restarts", "moves", "unplaced")
 _ARMS = Arm(name="baseline", strategy=""), Arm(name="candidate", strategy="")
 
 

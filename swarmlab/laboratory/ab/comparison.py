@@ -6,7 +6,16 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.ab.aims import GENERAL_AIMS, Aim, AimLevels, ArmAims, RunMeasures, choose_aim, find_levels
+from swarmlab.laboratory.ab.aims import (
+    GENERAL_AIMS,
+    SHARES_OF_AIMS,
+    Aim,
+    AimLevels,
+    ArmAims,
+    RunMeasures,
+    choose_aim,
+    find_levels,
+)
 from swarmlab.laboratory.ab.gates import Gate, GateFigure, GateResult, check_gates, judge_gates, to_gate_figure
 from swarmlab.laboratory.ab.metric_changes import (
     BETTER,
@@ -33,6 +42,9 @@ from swarmlab.laboratory.experiment.measures import (
 
 #: Smallest relevant difference of a mean wait, in seconds.
 _LEAST_WAIT = 1.0
+#: Smallest relevant difference of the shares that show a general aim, unless the arms differ in their moves. Other
+#: ties alone change the balance by up to half of this; `bench verdicts` shows the effect.
+_LEAST_SHARE = 0.02
 _NO_AIMS = ArmAims()
 
 
@@ -179,6 +191,8 @@ class _MetricRoles:
         runs = RunMeasures(self.shared, rules.directions, rules.measured_by)
         #: {metric: the direction that the aim gives it; empty: its usual one}
         self._directions = {find_metric(one.name, first): one.better for one in rules.measures}
+        #: The metrics with `_LEAST_SHARE`.
+        self._coarse = set[str]()
         if rules.measures:
             self.aim = Aim(names=tuple(self._directions), source="named")
             aim_levels: list[AimLevels] = [[[name]] for name in self._directions]
@@ -189,8 +203,11 @@ class _MetricRoles:
             for name, levels in zip(self.aim.names, aim_levels, strict=True):
                 if name not in GENERAL_AIMS:
                     self._directions |= dict.fromkeys(_flatten([levels]), name.partition(":")[2])
-                elif "nodes_used" in _flatten([levels]):
+                    continue
+                if "nodes_used" in _flatten([levels]):
                     self._directions["nodes_used"] = "lower"
+                if all(old.get("moves") == new.get("moves") for old, new in pairs):
+                    self._coarse.update(one for one in _flatten([levels]) if one.startswith(SHARES_OF_AIMS))
             harms, prices = list_harms(has_jobs=has_jobs(first)), PRICES
             # A further measure must not turn the same useful moves into a loss.
             self.side_effects = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
@@ -209,7 +226,8 @@ class _MetricRoles:
             )
         if name in ADVISORY or not better:
             return None
-        return Measure(name, better, metric_info(name, is_own=name in self._own).floor or 0.0)
+        floor = _LEAST_SHARE if name in self._coarse else metric_info(name, is_own=name in self._own).floor
+        return Measure(name, better, floor or 0.0)
 
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:
         """Return the ruling on the changes of the metrics."""

@@ -144,10 +144,21 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
             names += (
                 f", since only {max(effect.rare_seeds for effect in reasons)} of {comparison.seeds} showed a difference"
             )
-        return [f"{_describe_verdict(comparison, baseline)}: more {more} are needed for {names}"]
+        verdict, needed = _describe_verdict(comparison, baseline), f"{more} are needed for {names}"
+        if gain := _describe_gain_so_far(judged):
+            return [f"{verdict}: {gain}", f"More {needed}"]
+        return [f"{verdict}: more {needed}"]
     first = f"{_describe_verdict(comparison, baseline)}: {_describe_changes(reasons)}"
     gains = [effect for effect in judged if effect.verdict == BETTER]
     return [first, f"But {_describe_changes(gains)}"] if comparison.verdict == WORSE and gains else [first]
+
+
+def _describe_gain_so_far(effects: Sequence[MetricChange]) -> str:
+    """Return the certain gains, or else the relevant ones that may be chance; nothing if there are none."""
+    if certain := _describe_changes([effect for effect in effects if effect.verdict == BETTER]):
+        return certain
+    seen = _describe_changes([effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor])
+    return seen and f"{seen}, which may be chance"
 
 
 def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -158,10 +169,7 @@ def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> li
         gains = _describe_changes([effect for effect in effects if effect.verdict == BETTER])
         return [f"{verdict}: {gains}, but {losses}", "Choose with --metric which of them decides"]
     hopes = [effect for effect in comparison.effects if effect.metric in comparison.open_gains]
-    seen = _describe_changes([effect for effect in hopes if effect.gain > 0])
-    gain = (
-        f"{seen}, which may be chance" if seen else f"it may be better in {join_texts([one.metric for one in hopes])}"
-    )
+    gain = _describe_gain_so_far(hopes) or f"it may be better in {join_texts(comparison.open_gains)}"
     return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), f"More {more} are needed"]
 
 

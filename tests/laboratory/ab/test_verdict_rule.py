@@ -17,6 +17,7 @@ pytestmark = pytest.mark.quick
 #: {change of a metric: its factor at each seed}
 CHANGES = {
     "down": [0.5] * 8,
+    "slightly down": [0.97] * 8,
     "up": [1.5] * 8,
     "equal": [1.0] * 8,
     "perhaps down": [0.2, 1.3] * 4,
@@ -123,6 +124,22 @@ OWN = {"directions": {"busy": "lower"}, "measured_by": {"busy": "mine"}}
 def test_where_the_aim_comes_from(arms, rules, source, names, verdict):
     found = compare(PACKED | {"busy": "up"}, 3.0, **arms, **rules)
     assert (found.aim.source, found.aim.names, found.verdict) == (source, names, verdict)
+
+
+@pytest.mark.parametrize(
+    ("moves", "rules", "verdict"),
+    [(0.0, {}, "same"), (2.0, {}, "better"), (0.0, {"measures": parse_measures(["imbalance_cpu"])}, "better")],
+)
+def test_a_small_gain_in_balance_counts_only_for_moves_or_by_name(moves, rules, verdict):
+    assert compare({"imbalance_cpu": "slightly down"}, moves, **rules).verdict == verdict
+
+
+def test_a_gain_is_named_while_harm_is_undecided():
+    found = compare({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 2.0)
+    assert verdict_sentence(found, "old").endswith(
+        "is 21.8 % instead of 43.5 %, at the price of 2 moves instead of 0. More seeds are needed for "
+        "pending_seconds_p99."
+    )
 
 
 def test_packing_without_reservations_counts_the_nodes():

@@ -161,12 +161,12 @@ def test_several_tasks_of_a_group_take_their_devices_one_by_one() -> None:
 
 
 def test_without_devices_it_places_all_the_same() -> None:
-    assert_conforms("fgd", cases=8, checks=HERE)
+    assert_conforms("fgd", cases=8, checks=HERE, strict=True)
 
 
 @pytest.mark.parametrize("strategy", ["best-fit", "gpu-packing", "gpu-clustering"])
 def test_the_other_strategies_of_the_paper_conform(strategy: str) -> None:
-    assert_conforms(strategy, cases=8, checks=HERE)
+    assert_conforms(strategy, cases=8, checks=HERE, strict=True)
 
 
 @pytest.mark.parametrize(
