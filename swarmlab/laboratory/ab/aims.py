@@ -1,11 +1,13 @@
 """Chooses the aim of a comparison, and finds the metrics that show it."""
 
 from collections.abc import Collection, Mapping, Sequence
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from typing import Literal, NamedTuple, TypeAlias
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.measures import ADVISORY, LOST_WORK, expand_metric, has_jobs
+from swarmlab.laboratory.experiment.measures import ADVISORY, EXCESS, LOST_WORK, expand_metric, has_jobs
+from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: The metrics that show one aim, in levels. Those of an earlier level know more, and so outweigh later ones.
 AimLevels: TypeAlias = Sequence[Sequence[str]]
@@ -25,6 +27,7 @@ GENERAL_AIMS = {
         "an even load",
         (
             LOST_WORK,
+            EXCESS,
             ("overloaded_time",),
             ("imbalance_measured_cpu", "imbalance_measured_memory", "headroom_measured_*"),
             ("imbalance_*",),
@@ -40,17 +43,6 @@ JOB_TIMES = ("completion_seconds_mean:lower", "slowdown_mean:lower")
 _WANTED = 'wanted: "spread", "pack", or a metric of the runs with its direction, such as "imbalance_memory:lower"'
 
 
-class ArmAims(api.Value, frozen=True, kw_only=True):
-    """The aims that the parts of an arm declare. Each is "spread", "pack", "METRIC:lower" or "METRIC:higher"."""
-
-    #: {plugin or queue: its aim}
-    plugins: Mapping[str, str] = {}
-    #: The same for the strategy that moves tasks, and then for the one that places them.
-    strategies: Mapping[str, str] = {}
-    #: The plugins with the hook `swarmlab_measure`.
-    measuring: tuple[str, ...] = ()
-
-
 class Aim(api.Value, frozen=True, kw_only=True):
     """What decides a comparison."""
 
@@ -60,7 +52,9 @@ class Aim(api.Value, frozen=True, kw_only=True):
     source: Literal["named", "declared", "assumed"]
     #: The plugins and strategies that it comes from.
     owners: tuple[str, ...] = ()
-    #: A clause for each declared aim that these runs cannot show.
+    #: The aims of the workload that are judged beside these.
+    beside: tuple[str, ...] = ()
+    #: A sentence for each declared aim whose metric these runs lack.
     unusable: tuple[str, ...] = ()
 
 
@@ -80,16 +74,23 @@ def choose_aim(baseline: ArmAims, candidate: ArmAims, runs: RunMeasures, usual: 
     `usual` is the aim if no part of the baseline declares one.
     """
     unusable: list[str] = []
+    times: tuple[str, ...] = ()
+    if has_jobs(runs.metrics):
+        times = JOB_TIMES if usual in GENERAL_AIMS else (usual,)
 
     def keep_usable(aims: Mapping[str, str]) -> list[tuple[str, str]]:
         for owner, aim in aims.items():
             if not find_levels(aim, runs):
-                unusable.append(f"{owner} has the aim {aim!r}, which is not used; {_WANTED}")
+                unusable.append(f"{owner} aims at {aim.partition(':')[0]}, which these runs lack")
         return [(owner, aim) for owner, aim in aims.items() if find_levels(aim, runs)]
 
-    def create(found: Sequence[tuple[str, str]], source: Literal["declared", "assumed"], *more: str) -> Aim:
+    def create(found: Sequence[tuple[str, str]], source: Literal["declared", "assumed"]) -> Aim:
+        names = tuple(dict.fromkeys(aim for _, aim in found))
+        # An aim about the load says nothing about the jobs that wait for it.
+        is_about_load = any(name.startswith((*GENERAL_AIMS, *SHARES_OF_AIMS, "fragmentation")) for name in names)
         return Aim(
-            names=tuple(dict.fromkeys([*(aim for _, aim in found), *more])),
+            names=names,
+            beside=times if is_about_load else (),
             source=source,
             owners=tuple(dict.fromkeys(owner for owner, _ in found if owner)),
             unusable=tuple(dict.fromkeys(unusable)),
@@ -99,15 +100,22 @@ def choose_aim(baseline: ArmAims, candidate: ArmAims, runs: RunMeasures, usual: 
     of_baseline = set(baseline.measuring) - set(candidate.measuring)
     if found := [pair for pair in measures if pair[0] not in of_baseline] + keep_usable(candidate.plugins):
         return create(found, "declared")
-    times = JOB_TIMES if has_jobs(runs.metrics) and usual in GENERAL_AIMS else ()
     own = {name: aim for name, aim in candidate.strategies.items() if baseline.strategies.get(name) != aim}
     if found := keep_usable(own):
-        return create(found[:1], "declared", *times)
+        return create(found[:1], "declared")
     if found := measures + keep_usable(baseline.plugins):
         return create(found, "assumed")
-    if has_jobs(runs.metrics):
-        return create([], "assumed", *(times or [usual]))
+    if times:
+        return create([("", name) for name in times], "assumed")
     return create(keep_usable(baseline.strategies)[:1] or [("", usual)], "assumed")
+
+
+def require_known_aims(plugins: Mapping[str, str], metrics: Collection[str]) -> None:
+    """Raise InvalidSpec unless the metrics of a run show the aim of each plugin."""
+    for plugin, aim in plugins.items():
+        if not find_levels(aim, RunMeasures(metrics, {}, {})):
+            near = get_close_matches(aim.partition(":")[0], [*GENERAL_AIMS, *metrics], n=2)
+            raise api.InvalidSpec(f"{plugin} has the aim {aim!r}, {_WANTED}{api.did_you_mean(near)}")
 
 
 def _list_measures(runs: RunMeasures) -> list[tuple[str, str]]:

@@ -32,6 +32,7 @@ _WATCHED = (
     ),
     ("unmet", "restarts"),
     ("preemptions",),
+    ("overloaded_time",),
 )
 #: First words of the metrics that a short start improves.
 _UNTIL_A_START = ("wait", "pending")

@@ -11,7 +11,6 @@ from swarmlab.laboratory.ab.aims import (
     SHARES_OF_AIMS,
     Aim,
     AimLevels,
-    ArmAims,
     RunMeasures,
     choose_aim,
     find_levels,
@@ -27,7 +26,14 @@ from swarmlab.laboratory.ab.metric_changes import (
     measure_changes,
     measure_without_verdict,
 )
-from swarmlab.laboratory.ab.verdict_rule import PRICES, Ruling, apply_rule, judge_undone_work, list_harms
+from swarmlab.laboratory.ab.verdict_rule import (
+    PRICES,
+    Ruling,
+    apply_rule,
+    is_only_interrupted,
+    judge_undone_work,
+    list_harms,
+)
 from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
     UNDONE_WORK,
@@ -39,6 +45,7 @@ from swarmlab.laboratory.experiment.measures import (
     metric_info,
     metric_order,
 )
+from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: Smallest relevant difference of a mean wait, in seconds.
 _LEAST_WAIT = 1.0
@@ -199,8 +206,9 @@ class _MetricRoles:
             harms, prices, self.side_effects = list[AimLevels](), tuple[str, ...](), list[str]()
         else:
             self.aim = choose_aim(*aims, runs, rules.aim)
-            aim_levels = [find_levels(name, runs) for name in self.aim.names]
-            for name, levels in zip(self.aim.names, aim_levels, strict=True):
+            names = (*self.aim.names, *self.aim.beside)
+            aim_levels = [find_levels(name, runs) for name in names]
+            for name, levels in zip(names, aim_levels, strict=True):
                 if name not in GENERAL_AIMS:
                     self._directions |= dict.fromkeys(_flatten([levels]), name.partition(":")[2])
                     continue
@@ -297,6 +305,8 @@ def compare_arms(
     if gates := check_gates(pairs, rules.gates, seen, planned, error):
         (verdict, reason), basis = judge_gates(gates), ""
     undone = judge_undone_work(pairs, effects, has_horizon=has_horizon)
+    if not rules.named_metrics and is_only_interrupted(effects):
+        undone.pop("unserved_waiting", None)
     if WORSE not in undone.values():
         for metric in rules.named_metrics:
             find_metric(metric, [effect.metric for effect in effects])

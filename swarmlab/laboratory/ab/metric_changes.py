@@ -52,6 +52,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     is_own: bool = False
     #: Number of seeds at which the arms differ, if they are too few for an interval; otherwise 0.
     rare_seeds: int = 0
+    #: Number of seeds at which the candidate is worse.
+    worse_seeds: int = 0
     #: Its part in the rule for verdicts: "aim", "harm" or "price"; empty if it has none.
     role: str = ""
 
@@ -63,7 +65,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     @property
     def may_be_better(self) -> bool:
         """Whether it is undecided, and its interval includes a relevant gain."""
-        return self._may_reach(is_down=self.better == "lower")
+        is_at_best = self.better == "lower" and not self.is_own and self.baseline <= self.floor
+        return not is_at_best and self._may_reach(is_down=self.better == "lower")
 
     @property
     def may_be_worse(self) -> bool:
@@ -134,6 +137,7 @@ def _effect(
         floor=least,
         verdict=_verdict(interval, measure.better, least),
         rare_seeds=rare_seeds,
+        worse_seeds=int(np.count_nonzero(other > base if measure.better == "lower" else other < base)),
     )
 
 

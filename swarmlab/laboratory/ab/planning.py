@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
-from swarmlab.laboratory.ab.aims import ArmAims
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import TrialPlan
@@ -22,7 +21,6 @@ from swarmlab.plugin import Catalog, Host, Strategy
 from swarmlab.plugin.hosting.hook_implementations import hooks_of, is_site_model
 from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
 from swarmlab.plugin.hosting.registry import MOVER
-from swarmlab.plugin.hosting.validation import read_aim
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"
@@ -37,6 +35,10 @@ MOVE_HORIZON = api.Duration(4 * api.HOUR)
 #: Default cluster and workload for strategies that plan batches: services that arrive together, and just fit.
 BATCH_CLUSTER = "13x8cpu/32GiB"
 BATCH_WORKLOAD = "services:count=40,replicas=1,cpu=choice:0.5:1:2:2:6,memory=choice:1GiB:2GiB:4GiB"
+_ONE_AT_A_TIME = (
+    "Tasks arrive one at a time here, which leaves little to plan. For a batch, add "
+    f"--cluster {BATCH_CLUSTER} --workload {BATCH_WORKLOAD}"
+)
 SEEDS = 30
 MEAN_WAIT = "wait_seconds_mean"
 #: Hooks that change no placement, and no job.
@@ -56,7 +58,6 @@ class ArmTraits(NamedTuple):
     moving_plugins: tuple[str, ...] = ()
     #: {plugin with the hook `swarmlab_measure`: the options that were set}
     measures: Mapping[str, Mapping[str, str]] = {}
-    aims: ArmAims = ArmAims()
     #: Whether its strategy searches for a plan of all waiting tasks.
     plans_batches: bool = False
     #: Equal in arms that can differ only by their moves; empty for another version of the code.
@@ -85,9 +86,14 @@ class TrialRequest(api.Value, frozen=True, kw_only=True):
 
 def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[ArmTraits]) -> TrialPlan:
     """Return the plan for the result of `prepare_arms`. Raises InvalidSpec."""
-    setting = request.setting
+    setting, notes = request.setting, []
     if not setting.workload:
         setting = _with_default_workload(setting, arms, traits)
+        if setting.workload == WORKLOAD and any(own.plans_batches for own in traits):
+            if request.metrics or request.gates:  # Their limits were chosen for that workload.
+                notes.append(_ONE_AT_A_TIME)
+            else:
+                setting = replace(setting, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
     elif not setting.cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         # Also for an arm without a queue, so that all have the same machines.
         setting = replace(setting, workload=as_pool(setting.workload))
@@ -108,12 +114,12 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         seeds=request.windows or request.seeds or SEEDS,
         first_seed=1 if request.first_seed is None else request.first_seed,
         rules=rules,
+        notes=tuple(notes),
         # The first windows are no random sample of a trace.
         early=not request.all_seeds and not request.windows,
         window=window_length(workload, request.windows, cluster) if request.windows else api.Duration(0),
         same_tasks=not request.windows and is_recorded(workload),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
-        aims={arm.name: own.aims for arm, own in zip(arms, traits, strict=True)},
         placing_alike=tuple(
             arm.name
             for arm, own in zip(arms[1:], traits[1:], strict=True)
@@ -130,8 +136,6 @@ def _with_default_workload(setting: Run, arms: Sequence[Arm], traits: Sequence[A
         return replace(setting, cluster=JOB_CLUSTER, workload=JOB_WORKLOAD)
     if any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits):
         return replace(setting, workload=MOVE_WORKLOAD, horizon=setting.horizon or MOVE_HORIZON)
-    if any(own.plans_batches for own in traits):
-        return replace(setting, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
     return replace(setting, cluster=CLUSTER, workload=WORKLOAD)
 
 
@@ -229,7 +233,6 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
             settings=settings,
             moving_plugins=host.registry.moving_plugins,
             measures=measures,
-            aims=_read_aims(host),
             plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
             placing=_describe_placing(arm, host),
             names={
@@ -238,15 +241,6 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
                 if spec and one.name not in host.registry.catalog.strategies
             },
         )
-
-
-def _read_aims(host: Host) -> ArmAims:
-    strategies = filter(None, (host.registry.rebalance_strategy, host.strategy))
-    return ArmAims(
-        plugins={name: aim for name, plugin in host.hooks.plugins.items() if (aim := read_aim(plugin))},
-        strategies={one.name: one.aim for one in strategies if one.aim not in ("", "none")},
-        measuring=tuple(one.plugin for one in host.hooks.measures),
-    )
 
 
 def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:

@@ -6,7 +6,7 @@ from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_family, metric_info
+from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, has_jobs, metric_family, metric_info
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2
@@ -50,10 +50,14 @@ def describe_aim(comparison: Comparison) -> str:
     if aim.source == "assumed":
         origin = f", which is that of {join_texts(aim.owners)}" if aim.owners else ""
         first, other = f"The assumed aim is {words}{origin}", "spread" if "pack" in aim.names else "pack"
+        if has_jobs([effect.metric for effect in comparison.effects]):
+            other = "wait_seconds_max:lower"
         remedy = f'Name another with --metric, the line aim = "{other}" or the hook swarmlab_measure'
     else:
         origin = f", as declared by {join_texts(aim.owners)}" if aim.owners else ""
         first, remedy = f"The aim is {words}{origin}", "Name another with --metric"
+    if aim.beside:
+        first += f", and also {join_texts([_describe_wanted(name) for name in aim.beside])}"
     return ". ".join([first, *aim.unusable, remedy, *_suggest_metric(comparison)]) + "."
 
 
@@ -66,6 +70,8 @@ def _describe_wanted(aim: str) -> str:
 
 def _suggest_metric(comparison: Comparison) -> list[str]:
     """Return a sentence with the flag that judges the largest gain outside the verdict, if there is a great one."""
+    if any(effect.role == "harm" and effect.counts and effect.verdict == WORSE for effect in comparison.effects):
+        return []  # The flag would hide the harm.
     judged = {metric_family(effect.metric) for effect in comparison.effects if effect.role}
     gains = []
     for effect in comparison.effects:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
-from swarmlab.laboratory.ab.aims import ArmAims
+from swarmlab.laboratory.ab.aims import require_known_aims
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compare_arms
@@ -30,7 +30,7 @@ from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
-from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, is_about_site
+from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
@@ -57,8 +57,8 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     same_tasks: bool = False
     #: Arms that can move running tasks.
     rebalancing_arms: tuple[str, ...] = ()
-    #: {arm: the aims that it declares}
-    aims: Mapping[str, ArmAims] = {}
+    #: Sentences about the workload, for the report.
+    notes: tuple[str, ...] = ()
     #: Candidates that have the baseline's code and settings for all but moves.
     placing_alike: tuple[str, ...] = ()
     #: What the commit of the baseline lacks, if it runs the current code for that reason.
@@ -283,6 +283,8 @@ class Trial:
                 return  # It may lack a metric because of its undone work; `compare_arms` decides.
             for name in self.plan.rules.named_metrics:
                 find_metric(name, result.metrics)
+            if result.aims and not self.plan.rules.named_metrics:
+                require_known_aims(result.aims.plugins, result.metrics)
         elif result.hopeless:
             raise api.InvalidSpec(result.error)
 
@@ -318,7 +320,7 @@ class Trial:
             ),
             seeds=len(seeds),
             interrupted=self._interrupted,
-            notes=self._notes(),
+            notes=(*plan.notes, *self._notes()),
         )
 
     def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
@@ -363,7 +365,7 @@ class Trial:
             seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
             rules=rules,
-            aims=(self.plan.aims.get(baseline.name, ArmAims()), self.plan.aims.get(candidate.name, ArmAims())),
+            aims=_read_aims(baseline, candidate, runs),
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
@@ -440,6 +442,14 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
+
+
+def _read_aims(baseline: Arm, candidate: Arm, runs: RunPairs) -> tuple[ArmAims, ArmAims]:
+    """Return the aims of both arms. A version that reports none has those of the other arm's equal strategies."""
+    old, new = (run.aims for run in runs[0]) if runs else (None, None)
+    is_alike = (baseline.strategy, baseline.rebalance) == (candidate.strategy, candidate.rebalance)
+    unknown = ArmAims(strategies=known.strategies) if is_alike and (known := old or new) else ArmAims()
+    return old or unknown, new or unknown
 
 
 def _comparable_metrics(run: RunResult) -> dict[str, float]:

@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.metric_changes import (
     MetricPairs,
     to_columns,
 )
-from swarmlab.laboratory.experiment.measures import LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, has_jobs
+from swarmlab.laboratory.experiment.measures import EXCESS, LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, has_jobs
 
 #: Values of `Ruling.basis`. Only the price differs; a gain that would outweigh a loss or the price is not decided yet;
 #: the metrics of one aim contradict each other.
@@ -44,8 +44,15 @@ def list_harms(*, has_jobs: bool) -> list[AimLevels]:
     """Return what counts beside each aim that the user has not named."""
     # A queue decides which jobs wait, so their longest waits are a caveat.
     names = (*LOST_WORK, "unmet", *(() if has_jobs else ("pending_seconds_p99",)))
-    # Nodes that serve more of the demand may be overloaded for longer.
-    return [*([[name]] for name in names), [LOST_WORK, ["overloaded_time"]]]
+    # Nodes with more tasks may lack more, and nodes that lack less may be overloaded for longer.
+    return [*([[name]] for name in names), [LOST_WORK, EXCESS], [LOST_WORK, EXCESS, ["overloaded_time"]]]
+
+
+def is_only_interrupted(effects: Sequence[MetricChange]) -> bool:
+    """Return whether tasks of the candidate are down for longer only by its price, and not for lack of a node."""
+    waits = [effect for effect in effects if effect.metric in ("pending_seconds_p99", *LOST_WORK)]
+    pays = any(effect.metric in PRICES and effect.worse_seeds for effect in effects)
+    return pays and all(effect.difference < effect.floor for effect in waits)
 
 
 def apply_rule(
@@ -62,10 +69,8 @@ def apply_rule(
         prices: What it may pay for a gain.
         side_effects: Metrics that make no candidate better, but whose gain is worth the price.
     """
-    pays = any(price.metric == "moves" and price.difference > 0 for price in prices)
     rulings = [
-        _weigh_levels([[effects[name] for name in level if name in effects] for level in levels], pays=pays)
-        for levels in wanted
+        _weigh_levels([[effects[name] for name in level if name in effects] for level in levels]) for levels in wanted
     ]
     judged = [one for one in effects.values() if any(one in ruling.judged for ruling in rulings)]
     decided = _combine([one for one in judged if any(one in each.judged for each in rulings if not each.basis)])
@@ -76,19 +81,22 @@ def apply_rule(
     return decided if _with_verdict(judged, BETTER) else _weigh_price(decided, prices, side_effects)
 
 
-def _weigh_levels(levels: Sequence[Sequence[MetricChange]], *, pays: bool) -> Ruling:
-    """Return the ruling on one aim. `pays`: the candidate moves more tasks, so any possible gain is awaited."""
+def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:
+    """Return the ruling on one aim."""
     effects = [effect for level in levels for effect in level]
     ruling = _combine(effects)
     if _with_verdict(effects, BETTER):
+        fears: list[MetricChange] = []
         for level in levels:
             gains, losses = _with_verdict(level, BETTER), _with_verdict(level, WORSE)
+            # Such a loss would make it a trade-off, once it is certain.
+            fears += [effect for effect in level if effect.may_be_worse and -effect.gain >= effect.floor]
             if gains and not losses:
-                return _combine([effect for effect in effects if effect.verdict in (BETTER, SAME)])
+                return _combine([one for one in effects if one.verdict in (BETTER, SAME) or one in fears])
             if losses and not gains:
                 break
         return Ruling(INCONCLUSIVE, f"{TRADE_OFF}: {ruling.reason}", effects, TRADE_OFF)
-    hopes = [effect for effect in effects if effect.may_be_better and (pays or effect.gain >= effect.floor)]
+    hopes = [effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor]
     if hopes and ruling.verdict == WORSE:
         return _await_gains(hopes, ruling.reason, effects)
     return ruling
@@ -118,7 +126,8 @@ def _combine(effects: Sequence[MetricChange]) -> Ruling:
         return Ruling(INCONCLUSIVE, "no metric to compare", effects)
     if losses:
         return Ruling(WORSE, "; ".join(parts), effects)
-    if doubts := [effect for effect in effects if effect.may_be_worse]:
+    # Harm that no seed shows is no more doubtful than harm that is equal at every seed.
+    if doubts := [one for one in effects if one.may_be_worse and (one.worse_seeds or one.role != "harm")]:
         return Ruling(INCONCLUSIVE, "; ".join([f"inconclusive: {_list(doubts)}", *parts]), effects)
     if gains:
         return Ruling(BETTER, parts[0], effects)

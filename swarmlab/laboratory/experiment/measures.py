@@ -14,10 +14,12 @@ ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.
 UNITS = frozenset({"seconds", "ms", "bytes"})
+#: Shares of the demand that nodes cannot serve. The other metrics of unserved demand also count tasks that restart.
+EXCESS = ("unserved_excess_cpu", "unserved_excess_memory")
 #: Metrics of overload, which only a workload with usage has.
-OVERLOAD = ("overloaded_time", "unserved_cpu", "unserved_memory")
-#: Metrics that are lower if more of the work runs.
-LOST_WORK = ("unplaced", "rejected", "unserved_cpu", "unserved_memory")
+OVERLOAD = ("overloaded_time", "unserved_cpu", "unserved_memory", *EXCESS)
+#: Metrics that are lower if more tasks run.
+LOST_WORK = ("unplaced", "rejected")
 #: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
 UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unserved_waiting", "unplaced", "rejected"})
 #: Their smallest relevant difference.
@@ -52,7 +54,7 @@ class Measure(api.Value, frozen=True):
     better: str
     #: Smallest relevant difference, in the metric's unit.
     floor: float
-    #: Whether the user has named it.
+    #: Whether the user has named it. Only the readers of reports in JSON use this.
     counts: bool = False
 
 
@@ -73,6 +75,8 @@ _METRICS: Mapping[str, MetricInfo] = {
     "overloaded_time": MetricInfo("lower", 0.001, "the overloaded share of the nodes' time", " %", 100),
     "unserved_cpu": MetricInfo("lower", 0.0002, "the unserved demand for CPU", " %", 100),
     "unserved_memory": MetricInfo("lower", 0.0002, "the unserved demand for memory", " %", 100),
+    "unserved_excess_cpu": MetricInfo("lower", 0.0002, "the demand for CPU above the nodes' size", " %", 100),
+    "unserved_excess_memory": MetricInfo("lower", 0.0002, "the demand for memory above the nodes' size", " %", 100),
     "pending_seconds_p99": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
     "pending": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
     "unfinished": MetricInfo("lower", UNDONE_FLOOR, "the share of unfinished jobs", " %", 100),

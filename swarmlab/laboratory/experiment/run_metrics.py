@@ -19,9 +19,10 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
 from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
 from swarmlab.laboratory.experiment.repacking import PackingEstimate
-from swarmlab.laboratory.experiment.runs import NodeOverload, Run, RunNode, RunResult
+from swarmlab.laboratory.experiment.runs import ArmAims, NodeOverload, Run, RunNode, RunResult
 from swarmlab.plugin import NOT_SEARCHED, Host, NodePeriod
 from swarmlab.plugin.hosting.queues.job_placer import Units
+from swarmlab.plugin.hosting.validation import read_aim
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -331,7 +332,9 @@ class RunMetrics:
                 series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
             if len(later) < (count := sum(one.at >= self._run.warmup / 1e9 for one in samples)):
                 notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
-        result = replace(result, directions=dict(names.directions), measured_by=dict(names.plugins))
+        result = replace(
+            result, directions=dict(names.directions), measured_by=dict(names.plugins), aims=_read_aims(self._host)
+        )
         return replace(result, metrics=metrics, series=series, notes=tuple(notes))
 
     def result(
@@ -387,6 +390,15 @@ class RunMetrics:
             notes=tuple(notes),
             done=done,
         )
+
+
+def _read_aims(host: Host) -> ArmAims:
+    strategies = filter(None, (host.registry.rebalance_strategy, host.strategy))
+    return ArmAims(
+        plugins={name: aim for name, plugin in host.hooks.plugins.items() if (aim := read_aim(plugin))},
+        strategies={one.name: one.aim for one in strategies if one.aim not in ("", "none")},
+        measuring=tuple(one.plugin for one in host.hooks.measures),
+    )
 
 
 def _regrets(host: Host) -> list[float]:

@@ -196,6 +196,17 @@ class JobClassResult(NamedTuple):
     unfinished_seconds: float = 0.0
 
 
+class ArmAims(api.Value, frozen=True, kw_only=True):
+    """The aims that the parts of an arm declare. Each is "spread", "pack", "METRIC:lower" or "METRIC:higher"."""
+
+    #: {plugin or queue: its aim}
+    plugins: Mapping[str, str] = {}
+    #: The same for the strategy that moves tasks, and then for the one that places them.
+    strategies: Mapping[str, str] = {}
+    #: The plugins with the hook `swarmlab_measure`.
+    measuring: tuple[str, ...] = ()
+
+
 class RunResult(api.Value, frozen=True, kw_only=True):
     """Result of a run."""
 
@@ -249,6 +260,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     directions: Mapping[str, str] = field(default_factory=dict)
     #: {measure: its plugin}; empty in results of earlier versions.
     measured_by: Mapping[str, str] = field(default_factory=dict)
+    #: None in results of earlier versions.
+    aims: ArmAims | None = None
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

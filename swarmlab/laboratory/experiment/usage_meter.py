@@ -15,6 +15,7 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.measures import EXCESS
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
 from swarmlab.laboratory.experiment.runs import NodeOverload
 from swarmlab.laboratory.traces import Trace
@@ -28,7 +29,7 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
 #: Curves with longer steps are not the samples of a collector, and are sampled each minute.
 _LONGEST_STEP = 5 * api.MINUTE
-_METRICS = ("overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting")
+_METRICS = ("overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting", *EXCESS)
 #: Place of the node of a task that does not run.
 _NOWHERE = 0
 #: With rows at more instants than this, one pass over the rows is faster than one over all tasks for each instant.
@@ -321,7 +322,8 @@ def to_fractions(overloaded: float, nodes: float, demand: Floats, unserved_share
     """Return the numerators and the denominators of the metrics. The arrays have CPU first, and then memory."""
     unserved, whole = (demand * unserved_share).sum(axis=1), demand.sum(axis=1)
     main = 0 if whole[0] else 1
-    return np.array([(overloaded, *unserved, waiting[main]), (nodes, *whole, whole[main])])
+    excess = np.where(unserved - waiting > 1e-9 * whole, unserved - waiting, 0.0)  # The rest is rounding.
+    return np.array([(overloaded, *unserved, waiting[main], *excess), (nodes, *whole, whole[main], *whole)])
 
 
 def measure_balance(shares: Floats) -> dict[str, float]:

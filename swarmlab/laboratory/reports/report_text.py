@@ -185,11 +185,13 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     ]
     if any(arm.queue for arm in plan.arms):
         found += [f"{arm.name} ran without a queue; --queue gives all arms one." for arm in plan.arms if not arm.queue]
+    allowed = {arm.name for arm in plan.arms if "one-replica" in arm.parameters.get("rebalancer.allow", "")}
     refused = {run.arm for run in report.runs if run.held_back.refused}
     found += [
         f"{arm} moved no task. {'Its moves were refused' if arm in refused else 'It may have proposed none'}. "
-        "Only replicas of services can move, for example to a node that returns. "
-        "The only replica of a service needs --set rebalancer.allow=one-replica."
+        "Only replicas of services can move, for example to a node that returns."
+        + " The only replica of a service needs --set rebalancer.allow=one-replica."
+        * (arm not in allowed)
         for arm in plan.rebalancing_arms
         if {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]

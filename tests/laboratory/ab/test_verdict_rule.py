@@ -4,13 +4,16 @@ import random
 
 import pytest
 from laboratory.synthetic_runs import SyntheticBackend, a_plan
+from msgspec.structs import replace
 
-from swarmlab.laboratory.ab.aims import ArmAims
+from swarmlab.api import InvalidSpec
+from swarmlab.laboratory.ab.aims import require_known_aims
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.summary import describe_aim, verdict_sentence
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.runs import ArmAims
 
 pytestmark = pytest.mark.quick
 
@@ -18,6 +21,7 @@ pytestmark = pytest.mark.quick
 CHANGES = {
     "down": [0.5] * 8,
     "slightly down": [0.97] * 8,
+    "seldom down": [0.1, 1.0, 1.0, 1.0] * 2,
     "up": [1.5] * 8,
     "equal": [1.0] * 8,
     "perhaps down": [0.2, 1.3] * 4,
@@ -25,7 +29,7 @@ CHANGES = {
 }
 SPREAD = ArmAims(strategies={"spread": "spread"})
 PACK = ArmAims(strategies={"binpack": "pack"})
-USAGE = ("overloaded_time", "unserved_cpu", "imbalance_measured_cpu", "headroom_measured_cpu")
+USAGE = ("overloaded_time", "unserved_excess_cpu", "imbalance_measured_cpu", "headroom_measured_cpu")
 PLAIN = ("imbalance_cpu", "imbalance_memory", "imbalance_tasks", "packing", "nodes_used", "fragmentation_cpu")
 HARMS = ("pending_seconds_p99", "unmet", "unplaced", "restarts")
 
@@ -64,12 +68,12 @@ def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
         ({"imbalance_cpu": "down", "pending_seconds_p99": "up"}, 0, "worse", ""),
         ({"imbalance_cpu": "down", "unmet": "up"}, 0, "worse", ""),
         ({"imbalance_cpu": "down", "overloaded_time": "up"}, 0, "worse", ""),
-        ({"imbalance_cpu": "down", "unserved_cpu": "up", "overloaded_time": "down"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "unserved_excess_cpu": "up", "overloaded_time": "down"}, 0, "worse", ""),
         ({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 0, "inconclusive", ""),
         ({"pending_seconds_p99": "down"}, 4, "better", ""),
         # What follows from more work is no loss.
         ({"unplaced": "down", "fragmentation_cpu": "up", "imbalance_cpu": "up"}, 0, "better", ""),
-        ({"unserved_cpu": "down", "overloaded_time": "up"}, 4, "better", ""),
+        ({"unserved_excess_cpu": "down", "overloaded_time": "up"}, 4, "better", ""),
         ({"unplaced": "perhaps down", "imbalance_cpu": "up"}, 0, "inconclusive", "undecided gain"),
         ({"unplaced": "perhaps up", "imbalance_cpu": "up"}, 0, "worse", ""),
         # A metric that knows more outweighs one that knows less, but turns no gain into a loss.
@@ -80,7 +84,23 @@ def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
         ({"imbalance_measured_cpu": "up", "imbalance_tasks": "down"}, 4, "inconclusive", "trade-off"),
         ({"imbalance_cpu": "down", "imbalance_memory": "up"}, 0, "inconclusive", "trade-off"),
         ({"imbalance_cpu": "down", "imbalance_memory": "up", "imbalance_tasks": "down"}, 0, "better", ""),
-        ({"overloaded_time": "perhaps up", "imbalance_tasks": "up"}, 4, "inconclusive", "undecided gain"),
+        ({"overloaded_time": "perhaps up", "imbalance_tasks": "up"}, 4, "worse", ""),
+        ({"overloaded_time": "perhaps down", "imbalance_tasks": "up"}, 4, "inconclusive", "undecided gain"),
+        ({"imbalance_measured_cpu": "perhaps up", "imbalance_tasks": "down"}, 4, "inconclusive", ""),
+        ({"imbalance_cpu": "down", "imbalance_tasks": "perhaps up"}, 4, "better", ""),
+        # The time for which a restarted or moved task is down belongs to the price.
+        ({"imbalance_cpu": "down", "restarts": "up", "unserved_waiting": "up", "unserved_cpu": "up"}, 0, "better", ""),
+        ({"imbalance_cpu": "down", "unserved_waiting": "up"}, 4, "better", ""),
+        ({"imbalance_cpu": "down", "unserved_waiting": "up"}, 0, "worse", ""),
+        ({"imbalance_cpu": "down", "unserved_waiting": "up", "pending_seconds_p99": "perhaps up"}, 4, "worse", ""),
+        (
+            {"imbalance_cpu": "up", "restarts": "down", "unserved_waiting": "down", "unserved_cpu": "down"},
+            0,
+            "worse",
+            "",
+        ),
+        ({"imbalance_cpu": "down", "overloaded_time": "seldom down"}, 4, "better", ""),
+        ({"unplaced": "down", "unserved_excess_cpu": "up", "overloaded_time": "up"}, 0, "better", ""),
     ],
 )
 def test_the_rule_for_the_aim_to_spread(changes, moves, verdict, basis):
@@ -165,13 +185,29 @@ def test_a_measure_decides_but_makes_no_useful_move_a_loss(changes, verdict):
     [
         (SPREAD, ("completion_seconds_mean:lower", "slowdown_mean:lower")),
         (PACK, ("pack", "completion_seconds_mean:lower", "slowdown_mean:lower")),
+        (with_plugin("pack"), ("pack", "completion_seconds_mean:lower", "slowdown_mean:lower")),
         (with_plugin("wait_mean:lower"), ("wait_mean:lower",)),
     ],
 )
 def test_the_aim_of_a_workload_with_jobs(candidate, names):
     changes = {"wait_seconds_mean": "down", "completion_seconds_mean": "down", "slowdown_mean": "equal"}
     found = compare(changes | {"pending_seconds_p99": "up"}, candidate=candidate)
-    assert (found.aim.names, found.verdict) == (names, "better")
+    assert ((*found.aim.names, *found.aim.beside), found.verdict) == (names, "better")
+
+
+def test_the_waits_of_a_site_count_beside_the_aim_of_a_strategy():
+    found = compare({"wait_seconds_mean": "up", "packing": "up"}, candidate=PACK, aim="wait_seconds_mean:lower")
+    assert found.verdict == "worse"
+
+
+def test_a_baseline_of_an_earlier_version_has_the_aim_of_the_same_strategy():
+    class Backend(SyntheticBackend):
+        def _result(self, job):
+            return replace(super()._result(job), aims=SPREAD if job.arm == "new" else None)
+
+    plan = a_plan(seeds=2)
+    plan = replace(plan, arms=tuple(replace(arm, strategy="spread") for arm in plan.arms))
+    assert Trial(plan).run(Backend()).comparisons[0].aim.source == "assumed"
 
 
 def test_beside_a_named_metric_or_a_gate_only_undone_work_counts():
@@ -199,14 +235,20 @@ def test_an_assumed_aim_is_named_with_the_flag_for_a_great_gain():
     assert "--metric packing would judge" in text
     assert "--metric nodes_used:lower would judge" in describe_aim(compare({"nodes_used": "down"}))
     assert "--metric busy:lower would judge" in describe_aim(compare({"busy": "down"}, directions={"busy": ""}))
+    assert "would judge" not in describe_aim(compare(PACKED | {"overloaded_time": "up"}))
     assert "would judge" not in describe_aim(compare({"imbalance_cpu": "down", "peak_cpu": "down"}))
 
 
 @pytest.mark.parametrize("aim", ["packs", "packing", "pakking:higher", "run_seconds:lower"])
-def test_an_aim_that_the_runs_cannot_show_is_named_and_not_used(aim):
-    found = compare(PACKED | {"run_seconds": "down"}, candidate=with_plugin(aim))
+def test_an_aim_of_a_plugin_that_no_run_shows_is_refused(aim):
+    with pytest.raises(InvalidSpec, match=f"mine has the aim {aim!r}, wanted: "):
+        require_known_aims({"other": "pack", "mine": aim}, ["packing", "run_seconds"])
+
+
+def test_a_strategy_for_other_machines_is_judged_by_the_aim_of_the_baseline():
+    found = compare(PACKED, candidate=ArmAims(strategies={"fgd": "fragmentation_gpu:lower"}))
     assert found.aim.source == "assumed"
-    assert f"mine has the aim {aim!r}, which is not used; wanted" in describe_aim(found)
+    assert "fgd aims at fragmentation_gpu, which these runs lack" in describe_aim(found)
 
 
 @pytest.mark.parametrize(("first_gain", "seeds", "verdict"), [(1, 10, "better"), (11, 30, "better"), (31, 30, "worse")])

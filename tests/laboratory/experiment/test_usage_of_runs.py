@@ -157,7 +157,10 @@ def test_a_move_must_end_before_its_timeout():
 
 def test_less_overload_is_better_but_not_by_placing_fewer_tasks():
     write(HOT)
-    assert compare("--candidate rebalance --move-time 30s")["reason"] == "better: overloaded_time, unserved_cpu"
+    assert (
+        compare("--candidate rebalance --move-time 30s")["reason"]
+        == "better: overloaded_time, unserved_cpu, imbalance_measured_cpu, headroom_measured_cpu"
+    )
     lazy = plugin("def swarmlab_filter(group, nodes): return Refusals(nodes.tasks > 0, 'no')")
     found = compare(f"--candidate-plugin {lazy} --metric overloaded_time")
     assert (found["verdict"], "unserved_waiting" in found["undone"]) == ("worse", True)
