@@ -193,6 +193,7 @@ def test_a_trace_has_the_calls_of_the_run_with_names_and_times():
         ("trace spread --vary", Exit.USAGE, "--vary needs --scenario or --workload"),
         ("check spread --scenario none.yml", Exit.INVALID, "none.yml: no such file"),
         ("check --queue easy --scenario own.yml", Exit.INVALID, "is a queue"),
+        ("check --queue easy --strict", Exit.INVALID, "wanted: no --strict"),
         ("check spread --scenario own.yml --set rebalancer.allow=one-replica", Exit.INVALID, "has no effect"),
     ],
 )

@@ -6,7 +6,14 @@ from fnmatch import fnmatchcase
 from typing import Literal, NamedTuple, TypeAlias
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.measures import ADVISORY, EXCESS, LOST_WORK, expand_metric, has_jobs
+from swarmlab.laboratory.experiment.measures import (
+    ADVISORY,
+    EXCESS,
+    LOST_WORK,
+    better_direction,
+    expand_metric,
+    has_jobs,
+)
 from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: The metrics that show one aim, in levels. Those of an earlier level know more, and so outweigh later ones.
@@ -114,7 +121,8 @@ def require_known_aims(plugins: Mapping[str, str], metrics: Collection[str]) -> 
     """Raise InvalidSpec unless the metrics of a run show the aim of each plugin."""
     for plugin, aim in plugins.items():
         if not find_levels(aim, RunMeasures(metrics, {}, {})):
-            near = get_close_matches(aim.partition(":")[0], [*GENERAL_AIMS, *metrics], n=2)
+            directed = [f"{name}:{better_direction(name) or 'lower'}" for name in metrics if name not in ADVISORY]
+            near = get_close_matches(aim, [*GENERAL_AIMS, *directed], n=1)
             raise api.InvalidSpec(f"{plugin} has the aim {aim!r}, {_WANTED}{api.did_you_mean(near)}")
 
 

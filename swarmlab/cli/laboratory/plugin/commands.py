@@ -120,6 +120,8 @@ def _run_checks(
         raise api.InvalidSpec(
             f"{queue} is a queue, whose checks have their own jobs; 'sim run --queue' runs it on yours"
         )
+    if options.strict and queue:
+        raise api.InvalidSpec(f"{queue} is a queue, whose checks are always strict, wanted: no --strict")
     own: dict[str, Any] = {
         "strict": bool(options.strict),
         "workload": workload,
