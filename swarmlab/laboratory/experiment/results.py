@@ -29,7 +29,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.experiment.measures import better_direction
-from swarmlab.laboratory.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
+from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.plugin import JobPeriod, JobResult
@@ -74,6 +74,8 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None
     directions: Mapping[str, str] = {}
+    measured_by: Mapping[str, str] = {}
+    aims: ArmAims | None = None
     has_outages: bool | None = None
 
 

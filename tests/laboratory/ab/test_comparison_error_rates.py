@@ -15,10 +15,14 @@ from swarmlab.laboratory.experiment.backends import JobResult, RunJob
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 
+#: The more metrics are judged, the more chances a false alarm has, and the wider are the intervals.
+ALL_JUDGED = ComparisonRules(measures=parse_measures(METRICS))
+
 
 def test_at_most_five_per_cent_of_equal_arms_get_a_false_alarm() -> None:
     """100 A/A comparisons. A false alarm is the verdict "worse", which fails a pipeline."""
-    verdicts = [Trial(a_plan(first_seed=1000 * number)).run(SyntheticBackend()).verdict for number in range(100)]
+    plans = [a_plan(first_seed=1000 * number, rules=ALL_JUDGED) for number in range(100)]
+    verdicts = [Trial(plan).run(SyntheticBackend()).verdict for plan in plans]
     assert verdicts.count("worse") <= 5, verdicts.count("worse")
     assert verdicts.count("worse") + verdicts.count("better") <= 10
 
@@ -32,7 +36,7 @@ def test_regression_of_five_per_cent_is_found() -> None:
         backend = SyntheticBackend(
             lambda _seed, metrics, worsened=worsened, factor=factor: {**metrics, worsened: factor * metrics[worsened]}
         )
-        report = Trial(a_plan(first_seed=1000 * number)).run(backend)
+        report = Trial(a_plan(first_seed=1000 * number, rules=ALL_JUDGED)).run(backend)
         [comparison] = report.comparisons
         found += comparison.verdict == "worse" and worsened in comparison.reason
         seeds += report.seeds

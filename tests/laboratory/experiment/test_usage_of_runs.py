@@ -159,7 +159,7 @@ def test_less_overload_is_better_but_not_by_placing_fewer_tasks():
     write(HOT)
     assert (
         compare("--candidate rebalance --move-time 30s")["reason"]
-        == "better: overloaded_time, unserved_cpu, imbalance_measured_cpu, headroom_measured_cpu"
+        == "better: overloaded_time, unserved_excess_cpu, imbalance_measured_cpu, headroom_measured_cpu"
     )
     lazy = plugin("def swarmlab_filter(group, nodes): return Refusals(nodes.tasks > 0, 'no')")
     found = compare(f"--candidate-plugin {lazy} --metric overloaded_time")
