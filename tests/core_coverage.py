@@ -32,6 +32,10 @@ UNTRACED = ("strategies/optimal/cpsat.py",)
 #: Files whose tests are traced whatever their duration, since no faster test reaches the same code.
 ALWAYS_TRACED = (
     "attached/swarm/test_attached_swarm.py",
+    "control_plane/ca/test_ca_scenarios.py",
+    "control_plane/manager/dispatcher/test_dispatcher_scenarios.py",
+    "control_plane/recording/test_recorded_usage.py",
+    "control_plane/recording/test_replayer.py",
     "laboratory/experiment/test_job_models.py",
     "laboratory/experiment/test_job_queues.py",
     "strategies/gpu/test_fgd.py",
