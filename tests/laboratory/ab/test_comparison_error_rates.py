@@ -8,6 +8,7 @@ import pytest
 from laboratory.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
 from msgspec.structs import replace
 
+from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, run_pairs
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
 from swarmlab.laboratory.experiment import run_metrics, simulate
@@ -127,3 +128,10 @@ def test_intervals_cover_a_skewed_effect(backend: DrawingBackend) -> None:
         )
     print("share of the intervals that cover:", covered)
     assert min(covered.values()) >= 0.93
+
+
+@pytest.mark.parametrize(("effect", "wrong"), [("gain", "worse"), ("loss", "better")])
+def test_a_known_mover_gets_no_opposite_verdict(effect: str, wrong: str) -> None:
+    pairs = run_pairs(UNEVEN, CachingBackend(), 4, plugin=MOVERS[effect])
+    found = calibrate_mover(pairs, seeds=10, comparisons=10)
+    assert (found.moves > 0, found.overload_change < 0, getattr(found, wrong)) == (True, effect == "gain", 0)

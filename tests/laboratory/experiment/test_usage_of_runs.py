@@ -12,6 +12,7 @@ from command_line import run_command
 from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.ab.planning import BATCH_WORKLOAD
 from swarmlab.laboratory.experiment import run_metrics, usage_meter
 from swarmlab.laboratory.experiment.measures import find_metric
 
@@ -266,3 +267,24 @@ def test_the_metrics_of_usage_are_sums_over_each_second_after_the_warm_up(seed, 
     names = "overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting"
     wanted = overloaded / (2 * 74), *(unserved / demand), waiting[0] / demand[0]
     assert [found[name] for name in names] == pytest.approx(wanted)
+
+
+def test_the_aim_of_a_plugin_in_its_own_process_decides():
+    write("0,a,,0,\n")
+    Path("mine.py").write_text(f"aim = 'pack'\n{HEAD}def swarmlab_score(task, node): return len(node.tasks)")
+    found = compare("--candidate-plugin ./mine.py")
+    assert (found["verdict"], found["aim"]["names"], found["aim"]["source"]) == ("better", ["pack"], "declared")
+
+
+def test_a_comparison_ends_early_if_nothing_can_differ():
+    idle, workload = plugin("def swarmlab_rebalance(cluster): return None"), "poisson:rate=1/s,tasks=3,lifetime=9s"
+    flags = f"--workload {workload} --cluster {TWO} --jobs 1 --json out.json"
+    done = run_command(shlex.split(f"ab --candidate-plugin {idle} {flags}"))
+    [found] = json.loads(Path("out.json").read_text())["comparisons"]
+    assert (found["verdict"], found["seeds"] < 30) == ("same", True)
+    assert "the workload has no services" in done.out
+
+
+@pytest.mark.usefixtures("needs_solver")
+def test_a_strategy_for_batches_gets_a_batch_by_default():
+    assert BATCH_WORKLOAD in run_command(["ab", "--candidate", "optimal", "--seeds", "1", "--jobs", "1"]).out
