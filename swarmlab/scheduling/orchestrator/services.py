@@ -1,7 +1,8 @@
 """Orchestrators of replicated and of global services."""
 
 import random
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from swarmlab import api
@@ -95,7 +96,7 @@ class ReplicatedOrchestrator(Orchestrator):
         items: list[ProposalItem[SlotKey]] = []
         if len(kept) > wanted:
             kept = choose_slots_to_keep(
-                {number: _without_new_move_task(tasks) for number, tasks in active.items()}, wanted
+                {number: _without_new_move_task(tasks) for number, tasks in active.items()}, wanted, context.find_branch
             )
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
@@ -294,25 +295,31 @@ def _without_new_move_task(tasks: Sequence[api.Task]) -> Sequence[api.Task]:
     return tasks if move is None else [move[1]]
 
 
-def choose_slots_to_keep(slots: Mapping[int, Sequence[api.Task]], count: int) -> list[int]:
+def choose_slots_to_keep(
+    slots: Mapping[int, Sequence[api.Task]],
+    count: int,
+    find_branch: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
+) -> list[int]:
     """Return the numbers of the `count` slots that stay, ascending.
 
     Slots with a running task come before others, low numbers before high ones. In that order, each slot is the n-th
     copy on its node; then all first copies come before all second ones, and so on. A slot without a node, or with more
     than one task, comes last. Ties keep their order. Source: SwarmKit `replicated/services.go`, with a stable sort.
+    Unlike there, the same is then done for the branches of each placement preference, the outermost last.
 
     `slots`: {number: active tasks of the slot}, at least `count` of them.
     """
     order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
-    copies: dict[api.NodeId, int] = {}
-    rank: dict[int, int] = {}
-    for number in order:
-        tasks = slots[number]
-        if len(tasks) == 1 and tasks[0].node_id:
-            node = tasks[0].node_id
-            rank[number] = copies[node] = copies.get(node, 0) + 1
-    last = len(slots) + 1
-    return sorted(sorted(order, key=lambda number: rank.get(number, last))[:count])
+    nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
+    paths = {number: (*find_branch(node), node) for number, node in nodes.items() if node}
+    placed = list(paths)
+    for depth in range(max(map(len, paths.values()), default=0), 0, -1):
+        copies, rank = Counter[tuple[str, ...]](), {}
+        for number in placed:
+            rank[number] = copies[paths[number][:depth]]
+            copies[paths[number][:depth]] += 1
+        placed.sort(key=rank.__getitem__)
+    return sorted([*placed, *(number for number in order if number not in paths)][:count])
 
 
 def free_slot_numbers(taken: Collection[int]) -> Iterator[int]:

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.plugin import spread_keys
+from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
 from swarmlab.scheduling.facts.data_nodes import DATA_NODES, find_data_nodes, find_lasting_data, read_shared_storage
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
@@ -285,8 +286,19 @@ class ServiceContext:
         """
         if self.mode is not api.Mode.REPLICATED or not find_lasting_data(self.service.spec.task):
             return None
-        is_attached = self.view.get(api.Extension, PROMISE_EXTENSION.id) or is_kubernetes(self.view.cluster())
-        return None if is_attached else read_shared_storage(self.view)
+        return None if self._is_attached else read_shared_storage(self.view)
+
+    @property
+    def _is_attached(self) -> bool:
+        return bool(self.view.get(api.Extension, PROMISE_EXTENSION.id)) or is_kubernetes(self.view.cluster())
+
+    def find_branch(self, node_id: api.NodeId) -> tuple[str, ...]:
+        """Return the node's value for each placement preference. Docker reads none when it scales down."""
+        placement, node = self.service.spec.task.placement, self.view.node(node_id)
+        if placement is None or not placement.preferences or self._is_attached:
+            return ()
+        keys = spread_keys(tuple(each.spread.spread_descriptor for each in placement.preferences if each.spread))
+        return tuple(node_attribute(node, canonical_key(key) or key) if node is not None else "" for key in keys)
 
     def new_task(
         self,

@@ -61,6 +61,12 @@ def slots(*tasks: Task) -> dict[int, list[Task]]:
     return found
 
 
+def test_scaling_down_keeps_the_zones_even() -> None:
+    here = slots(*(a_task(number, node) for number, node in enumerate(["a1", "a2", "a3", "b1"] + ["b1"] * 2, 1)))
+    assert choose_slots_to_keep(here, 4) == [1, 2, 3, 4]
+    assert choose_slots_to_keep(here, 4, lambda node: (node[0],)) == [1, 2, 4, 5]
+
+
 def test_the_node_with_most_copies_loses_one_first() -> None:
     here = slots(a_task(1, "n1"), a_task(2, "n1"), a_task(3, "n1"), a_task(4, "n2"), a_task(5, "n2"))
     assert [choose_slots_to_keep(here, count) for count in (4, 3, 2, 1, 0)] == [
