@@ -191,13 +191,14 @@ class Placement(api.Value, frozen=True, eq=False):
     ) -> "Placement":
         """Return a placement from one count per node of the table; zeros are left out."""
         counts = np.asarray(counts)
-        nodes = (counts != 0).nonzero()[0]  # Indices of booleans are found in half the time.
-        return cls(group, read_only(nodes.astype(np.int64)), read_only(counts[nodes].astype(np.int64)), devices or {})
+        # Indices of booleans are found in half the time.
+        nodes = (counts != 0).nonzero()[0].astype(np.int64, copy=False)
+        return cls(group, read_only(nodes), read_only(counts.take(nodes).astype(np.int64, copy=False)), devices or {})
 
     @property
     def total(self) -> int:
         """Number of placed tasks."""
-        return int(self.counts.sum()) if len(self.counts) != 1 else self.counts.item()
+        return int(self.counts.sum()) if len(self.counts) > 100 else sum(self.counts.tolist())  # Faster for a few.
 
 
 #: Value of `Proof.goal` if no search was made.

@@ -80,6 +80,14 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     return counts
 
 
+def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count: int) -> Ints | None:
+    """Return the `count` nodes with room that have the lowest keys, ascending; None if fewer have room."""
+    with_room = np.count_nonzero(capacity)
+    if not 0 < count <= with_room:
+        return None
+    return _first(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
+
+
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:
     """Return the node with room that has the lowest keys, then the lowest index; None if no node has room.
 
@@ -194,7 +202,11 @@ def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: 
         others = [column if places is None else column[places] for column in key[:0:-1]]
         return np.sort(_those(places, np.lexsort((*others, first))[:count]))
     if first.dtype.kind == "f" and len(first) >= 2 * DEPTH * count:
-        near = (first <= approximate_threshold(first, count)).nonzero()[0]
+        # Up to a few thousand nodes, the exact border takes fewer steps than the estimate.
+        find_border = nth_lowest if len(first) < 4 * FEW else approximate_threshold
+        near = (first <= find_border(first, count)).nonzero()[0]
+        if len(near) == count:
+            return _those(places, near)
         if 2 * len(near) <= len(first):
             return _first(key, _those(places, near), count)  # Continue with the few candidates.
     lowest = first == first[first.argmin()]

@@ -7,7 +7,7 @@ from typing import TypeAlias, cast
 import numpy as np
 
 from swarmlab.plugin.decisions import Counts, Floats, Ints, Placement, Plan, read_only
-from swarmlab.plugin.filling import fill, first_node, level, spread_over
+from swarmlab.plugin.filling import fill, first_node, first_nodes, level, spread_over
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import FAILURES
 from swarmlab.plugin.views import ClusterView
@@ -76,6 +76,9 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
         )
     has_tiers = np.count_nonzero(tiers)
     if not (has_tiers or preferences):
+        # A new service with fewer tasks than nodes is the most common case, and takes a third of the passes.
+        if not np.count_nonzero(heights) and (first := first_nodes(capacity, ties, group.count)) is not None:
+            return Placement(group.id, read_only(first), read_only(np.ones(len(first), np.int64)))
         return Placement.of(group.id, level(heights, capacity, group.count, ties))
 
     def level_branch(inside: Ints, count: int) -> Ints:
