@@ -113,6 +113,14 @@ groups:
           summary: The rebalancer halted itself
           description: Its last plans undid each other. `swarmlab rebalance status` shows them; `swarmlab rebalance resume` starts it again.
 
+      - alert: SwarmlabNodeStaysShort
+        expr: max by (cluster) (swarmlab_rebalance_short_nodes) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A node stays far below its share of the tasks
+          description: Single replicas or folders keep tasks on the other nodes. `swarmlab rebalance status` shows the command that lets them move, and its risk.
+
       - alert: SwarmlabPolicyDiffers
         expr: max by (cluster, hostname) (swarmlab_manager_policy_differs) > 0
         for: 5m

@@ -15,6 +15,7 @@ from swarmlab.plugin import (
     Move,
     Moves,
     Placement,
+    RunningProblem,
     ServiceId,
     ServiceView,
     UnmovedService,
@@ -39,6 +40,9 @@ TRIES = 32
 LEAST_GAIN = 0.012
 #: Least gain with measured usage, which changes all the time: that of two nodes 3 % above and below their fair loads.
 MOVE_PRICE = 0.002
+#: Least gain of an automatic move of a single replica, in the excess without a slack. Times the squared mean number of
+#: tasks on a node, it lies between the gains for differences of two and of three tasks; and at most it is the second.
+INTERRUPTION_PRICE, MOST_INTERRUPTION_PRICE = 3.0, 0.25
 #: Up to so many single replicas and nodes, these tasks are evened out beyond the slack, if most tasks are such.
 MOST_TASKS, MOST_NODES = 60, 16
 #: Nodes are of equal size if each has this share of the CPUs and memory of the largest.
@@ -80,7 +84,7 @@ class BalancePlan:
         #: The cluster after the moves so far.
         self._result = restored.state
 
-    def level(self) -> None:
+    def level(self, *, is_requested: bool) -> None:
         """Level the services, and then the nodes. Each pass uses the room that the one before made."""
         state = branch = self._restored.state
         for service in self._view.services.values():
@@ -93,16 +97,19 @@ class BalancePlan:
                 if plan.has_moves and self._is_depended_pod(service) and self._breaks_term(plan):
                     plan.forbid("a move would violate an affinity term of another service")
                 branch = self._with_numbers(branch, plan)
-        levelled = branch = self._update(branch)
+        branch = self._update(branch)
         if self._measured is not None:
             branch = self._relieve_by_usage(self._measured, branch)
         else:
+            levelled = branch = self._improve_without_single_replicas(branch)
             branch = self._improve(branch)
             if (found := self._even_single_replicas(levelled, branch)) is not None:
                 branch = self._improve(found)
         wanted = {plan: plan.numbers for plan in self._plans.values()}
         if self._measured is None and not self._levels_first and self._is_worse(branch):
             branch = self._level_where_it_pays()
+        if self._measured is None and self._rules.overall and not is_requested:
+            branch = self._spare_single_replicas(branch)
         self._result = branch
         for plan in self._plans.values():
             reason = "" if not plan.forbidden and _is_level(branch, plan.group) else plan.reason(branch)
@@ -121,13 +128,22 @@ class BalancePlan:
         else:
             return branch
         if sources.any() and (plans := self._movable_plans(branch, sources)):
-            for is_exact in (False, True):
-                search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
-                search.relieve(price, MOVE_PRICE if self._rules.stop else price)
-                if not search.is_refused:
-                    break
+            earlier, several = {plan: plan.numbers for plan in plans}, _without_single_replicas(plans)
+            if not several or len(several) == len(plans) or self._search_by_usage(several, branch, load) > price / 2:
+                for plan, numbers in earlier.items():
+                    plan.numbers, plan.chosen = numbers, []
+                self._search_by_usage(plans, branch, load)
         changed = (plan for plan in self._plans.values() if plan.numbers is not plan.start)
         return reduce(self._with_numbers, changed, branch)
+
+    def _search_by_usage(self, plans: Sequence[ServicePlan], branch: ClusterView, load: MeasuredLoad) -> float:
+        """Change the plans, and return the highest cost of a node that is left."""
+        for is_exact in (False, True):
+            search = MeasuredSearch(plans, branch, load, is_exact=is_exact)
+            left = search.relieve(self._move_price, MOVE_PRICE if self._rules.stop else self._move_price)
+            if not search.is_refused:
+                break
+        return left
 
     def _with_numbers(self, branch: ClusterView, plan: ServicePlan) -> ClusterView:
         """Return the branch with the plan's number of tasks on each node."""
@@ -187,6 +203,44 @@ class BalancePlan:
             if found is None:
                 break
             branch = self._update(found)
+        return branch
+
+    def _improve_without_single_replicas(self, branch: ClusterView) -> ClusterView:
+        """Return the branch after the moves that relieve nodes and interrupt no service, if others might follow."""
+        if len({service.replicas > 1 for service in self._in_play}) > 1:
+            for _ in range(TRIES):
+                if (found := self._relieve_nodes(branch, _without_single_replicas)) is None:
+                    break
+                branch = self._update(found)
+        return branch
+
+    def _spare_single_replicas(self, branch: ClusterView) -> ClusterView:
+        """Return the branch without those moves of single replicas that are not worth an interruption.
+
+        The first task of an empty node always is.
+        """
+        plans = [plan for plan in self._plans.values() if plan.service.replicas == 1 and plan.has_moves]
+        plans = [
+            plan for plan in plans if plan.service.id not in self._view.depended_services
+        ]  # They move with others.
+        if not plans:
+            return branch
+        load = self._load_of(branch, has_slack=False)
+        amounts = load.amounts.copy()
+        price = min(INTERRUPTION_PRICE * (load.width / max(1, self._running)) ** 2, MOST_INTERRUPTION_PRICE)
+
+        def find_gain(plan: ServicePlan) -> float:
+            nodes = (change := plan.start - plan.numbers).nonzero()[0]
+            without = amounts[:, nodes] + np.outer(load.need(plan.group), change[nodes])
+            return round(float((load.measure(nodes, without) - load.measure(nodes, amounts[:, nodes])).sum()), DIGITS)
+
+        for plan in sorted(plans, key=find_gain):
+            change = plan.start - plan.numbers
+            is_idle = find_gain(plan) < price and branch.nodes.guests[plan.numbers.argmax()] > 1
+            if is_idle and RunningProblem.after_changes(branch, [(plan.group, change)]) is not None:
+                amounts += np.outer(load.need(plan.group), change)
+                plan.numbers = plan.start
+                branch = self._with_numbers(branch, plan)
         return branch
 
     def keep_loading_services(self) -> None:
@@ -337,14 +391,17 @@ class BalancePlan:
         plans = (self._plan_of(service, branch) for service in services if not self._is_depended_pod(service))
         return [plan for plan in plans if plan.settles]
 
-    def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
-        """Return the branch after moves and swaps that even out the loads; None if there are none."""
+    def _relieve_nodes(
+        self, branch: ClusterView, choose: Callable[[list[ServicePlan]], list[ServicePlan]] = list
+    ) -> ClusterView | None:
+        """Return the branch after moves and swaps of the chosen plans that even out the loads; None without any."""
         if not self._rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
             return None
         price = self._move_price
         if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
             return None
-        return self._search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
+        plans = choose(self._movable_plans(branch))
+        return self._search(plans, branch, lambda search: search.relieve_nodes(load, price))
 
     def _swap_to_level(self, branch: ClusterView) -> ClusterView | None:
         """Return the branch after swaps for the services that lack room to be level; None if there are none."""
@@ -426,6 +483,10 @@ class BalancePlan:
                     moves, reasons.of(plan, [each[1:] for each in moves]), strict=True
                 ):
                     yield plan, source, target, Move(task.id, ids[target], reason + tie)
+
+
+def _without_single_replicas(plans: list[ServicePlan]) -> list[ServicePlan]:
+    return [plan for plan in plans if plan.service.replicas > 1]
 
 
 def _is_level(view: ClusterView, group: Group) -> bool:

@@ -159,12 +159,7 @@ class MeasuredLoad(NodeLoadModel):
         )
         fill = ((amounts - idle) / fair).max(axis=0)
         shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
-        bends = (
-            (HOT_WEIGHT, self._means + self._slack),
-            (WARM_WEIGHT, np.maximum(WARM, self._means + self._slack / 2)),
-            (FULL_WEIGHT, NEARLY_FULL),
-        )
-        hot = sum(weight * (np.maximum(shares - bend, 0) ** 2).sum(axis=0) for weight, bend in bends)
+        hot = measure_heat(shares, self._means, self._slack)
         found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
         return found * self.usable[nodes]
 
@@ -188,6 +183,17 @@ class MeasuredLoad(NodeLoadModel):
     @cached_property
     def _names(self) -> Sequence[str]:
         return self.room.view.nodes.hostnames
+
+
+def measure_heat(shares: Floats, means: Floats, slack: float) -> Floats:
+    """Return the cost of each node for being hot. The arguments have a row for CPU, and one for memory."""
+    bends = (
+        (HOT_WEIGHT, means + slack),
+        (WARM_WEIGHT, np.maximum(WARM, means + slack / 2)),
+        (FULL_WEIGHT, NEARLY_FULL),
+    )
+    heat: Floats = np.sum([weight * (np.maximum(shares - bend, 0) ** 2).sum(axis=0) for weight, bend in bends], axis=0)
+    return heat
 
 
 def describe_cost(slack: float) -> str:

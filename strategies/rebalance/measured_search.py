@@ -71,9 +71,10 @@ class MeasuredSearch(BalanceSearch):
             if staying or not found:
                 yield _UsageGroup(at, {})
 
-    def relieve(self, price: float, levelling: float) -> None:
-        """Lower the cost, and change the plans. `levelling` is the weight of a service's squared tasks on a node.
+    def relieve(self, price: float, levelling: float) -> float:
+        """Lower the cost, change the plans, and return the highest cost of a node that is left.
 
+        `levelling` is the weight of a service's squared tasks on a node.
         A service gets less level only to end an overload that is left after all other moves.
         """
         load, plans, owners = self._load, self._plans, np.array([group.plan for group in self._groups])
@@ -99,11 +100,12 @@ class MeasuredSearch(BalanceSearch):
             counts = self._descend(counts, heights)
         self._adopt(np.add.reduceat(counts, np.flatnonzero(np.diff(owners, prepend=-1)), axis=1))
         if self.is_refused:
-            return
+            return load.highest_excess
         for at in np.flatnonzero((counts != home).any(axis=0)).tolist():
             plan, tasks = plans[owners[at]], self._groups[at].tasks
             steps = plan.match_steps(home[:, at].astype(np.int64), counts[:, at].astype(np.int64))
             plan.chosen += ((tasks[source].pop(0), source, target) for source, target in steps)
+        return float(load.measure(np.arange(len(counts)), self._others + needs @ counts.T).max())
 
     def _read_groups(self) -> tuple[Counts, Counts, Floats, Floats]:
         """Return the groups' tasks at the start and after the plans, their largest usage, and their loads."""
@@ -154,8 +156,7 @@ def find_waking_move(load: MeasuredLoad, plans: Sequence[ServicePlan]) -> Move |
             for task in plan.tasks.movable(ids[source]):
                 targets, amounts = view.move_targets(task) & view.nodes.asleep, load.need(plan.group, task)
                 if not targets.any() and tied and len(partners) == len(tied):
-                    fixed = [each.mask for each in view.refusals(plan.group) if each.kind == "node"]
-                    targets = view.nodes.asleep & ~np.any(fixed, axis=0)
+                    targets = view.sleeping_targets(plan.group, with_partners=True)
                     amounts += sum(load.need(plan.group, each) for each in partners)
                 sizes, scores = load.shares(amounts[:, None]), read_node_scores(view, plan.group)
                 targets &= (sizes <= OVERLOADED).all(axis=0) & (scores is None or scores >= scores[source])

@@ -4,7 +4,7 @@ from functools import cached_property
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Floats, Group, ServiceId
+from swarmlab.plugin import ClusterView, Floats, Group
 
 #: A task without a reservation counts as this part of a mean node. If no task has one, the number has no effect.
 UNKNOWN_SHARE = 0.01
@@ -17,33 +17,22 @@ class MemoryLoad:
         self._view = view
         total = view.nodes.memory_total.astype(np.float64)
         known = total[total > 0]
-        mean = float(known.mean()) if len(known) else 1.0
+        mean = float(known.mean()) if len(known) else 1 / UNKNOWN_SHARE
         #: Memory of each node. One that reports none counts as a mean one.
         self.size: Floats = np.where(total > 0, total, mean)
-        self._unknown = mean * UNKNOWN_SHARE
-        first = next(iter(view.services), None)
-        measures = measures and view.usage_source == "plugin"
-        self._usage = view.usage(view.group_of(first)) if measures and first is not None else None
+        #: A whole number, so that sums do not depend on their order.
+        self._unknown = float(max(1, int(mean * UNKNOWN_SHARE)))
         #: Whether a plugin has samples of any node.
-        self.is_measured = self._usage is not None and bool(self._usage.known.any())
+        self.is_measured = measures and view.usage_source == "plugin" and bool(view.usage().known.any())
         self._of_group: dict[str, float] = {}
 
     @cached_property
     def used(self) -> Floats:
         """What the tasks of each node take."""
-        view, nodes = self._view, self._view.nodes
-        if self.is_measured and self._usage is not None:
-            return self._usage.memory_bytes.astype(np.float64)
-        reserved = (nodes.memory_total - nodes.memory_free).astype(np.float64)
-        without = nodes.tasks.astype(np.int64)
-        if reserved.any():
-            for service in view.services:
-                if view.group_of(service).reservation.memory_bytes:
-                    without -= nodes.tasks_of(service)
-            for task in view.tasks_of(ServiceId("")):
-                if task.active and task.reservation.memory_bytes:
-                    without[nodes.index(task.node_id)] -= 1
-        used: Floats = reserved + without * self._unknown
+        nodes = self._view.nodes
+        if self.is_measured:
+            return self._view.usage().memory_bytes.astype(np.float64)
+        used: Floats = nodes.unreserved * self._unknown + (nodes.memory_total - nodes.memory_free)
         return used
 
     def of_task(self, group: Group) -> float:

@@ -7,6 +7,7 @@ squares of the distances beyond the slack. `measured_load` has the other source 
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 
 import numpy as np
 
@@ -88,13 +89,12 @@ class ReservedLoad(NodeLoadModel):
 
     def __init__(self, nodes: NodeTable, usable: Flags, slack: float, memory: MemoryLoad, taken: Floats) -> None:
         self._memory, self._slack = memory, slack
-        devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
-        self._kinds = ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
+        self._kinds = list_other_kinds(nodes)
         sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
         amounts = np.array([taken, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
         counts = usable & (sizes > 0)
         means = (amounts * counts).sum(axis=1) / np.maximum((sizes * counts).sum(axis=1), 1.0)
-        scales = np.array([max(means[0], 1e-18), *[max(LEAST_SCALE, *means)] * len(self._kinds)])[:, None]
+        scales = np.array(find_scales(means.tolist()))[:, None]
         self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * means[:, None] / scales
         super().__init__(usable, amounts)
 
@@ -110,6 +110,17 @@ class ReservedLoad(NodeLoadModel):
     def need(self, group: Group, task: TaskView | None = None) -> Floats:  # noqa: ARG002
         amounts = needed_resources(group)
         return np.array([self._memory.of_task(group), *(amounts.get(kind, 0) for kind in self._kinds)], np.float64)
+
+
+def list_other_kinds(nodes: NodeTable) -> tuple[str, ...]:
+    """Return the resources beside memory that count for the load."""
+    devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
+    return ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
+
+
+def find_scales(means: Sequence[float]) -> list[float]:
+    """Return the scale of each resource, from the cluster's shares. Memory is first in both."""
+    return [max(means[0], 1e-18), *[max(LEAST_SCALE, *means)] * (len(means) - 1)]
 
 
 def find_reserves(nodes: NodeTable) -> dict[str, Ints]:

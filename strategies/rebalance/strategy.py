@@ -1,15 +1,24 @@
-"""Strategy `rebalance`: places tasks as `spread` does, and restores the balance with the fewest moves."""
+"""Strategy `rebalance`: places tasks where it would leave them, and restores the balance with the fewest moves."""
 
 import math
+from collections.abc import Sequence
 from functools import partial
 
 from swarmlab.plugin import (
     SECOND,
     ClusterView,
+    Floats,
+    Group,
+    Ints,
+    MoveRules,
     Moves,
+    Plan,
     PluginError,
     ServiceId,
+    SortKeys,
     Trigger,
+    place_in_turn,
+    rank_nodes,
 )
 
 from ..spread import Spread
@@ -17,13 +26,16 @@ from .balance_plan import BalancePlan, BalanceRules
 from .measured_load import describe_cost
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
 from .node_load import LEAST_SCALE
+from .placing_load import PlacingLoad
 
 #: {parameter `usage`: the sources whose measured CPU and memory are balanced}
 USAGE_SOURCES = {"auto": ("workload",), "on": ("workload", "workers", "plugin"), "off": ()}
 
 
 class Rebalance(Spread):
-    """Places tasks as `spread` does, and on a trigger levels each service again with the fewest moves.
+    """Spreads each service and the nodes' loads, and on a trigger levels them again with the fewest moves.
+
+    It places tasks as `spread` does, except that the load of 4 breaks ties before the number of tasks.
 
     Four things are done for each service whose tasks may move, each without harm to earlier ones:
 
@@ -37,6 +49,9 @@ class Rebalance(Spread):
        also those that may not move. No such move lowers a score or breaks a weighted term.
 
     If that would raise the imbalance of nodes of unequal size, only moves that lower it are made for 3 and 4.
+
+    The only replica of a service moves for 4 only where other tasks cannot help. Without a request, it also stays if
+    its move would gain little, such as a difference of two tasks.
 
     Tasks that a term keeps together move as one. For 3 and 4, no task goes to a worse node by the scores that decide.
 
@@ -59,6 +74,7 @@ class Rebalance(Spread):
     name = "rebalance"
     is_stateless = True
     places_in_order = True
+    places_singly = True
 
     def __init__(
         self,
@@ -79,13 +95,36 @@ class Rebalance(Spread):
         if usage not in USAGE_SOURCES:
             raise PluginError(self.name, "", f"usage is {usage!r}, wanted one of {', '.join(USAGE_SOURCES)}")
         self._usage_sources = USAGE_SOURCES[usage]
+        #: That of the last placement, as a cache for `order`.
+        self._placing: PlacingLoad | None = None
         self._give_back = give_back
         self._min_age = round(min_age_seconds * SECOND)
 
+    def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
+        if not self._rules.overall:
+            return super().place(groups, view)
+        self._placing = self._read_load(view)
+        return place_in_turn(groups, view, self._placing.place)
+
+    def order(self, group: Group, view: ClusterView) -> SortKeys:
+        if not self._rules.overall:
+            return super().order(group, view)
+        known = self._placing.find_known_order(group, view) if self._placing else None
+        return known or self._read_load(view).order(group, view)
+
+    def rank(self, group: Group, view: ClusterView) -> Ints | Floats:
+        return rank_nodes(self.order(group, view))
+
+    def _read_load(self, view: ClusterView) -> PlacingLoad:
+        return PlacingLoad(view, self._rules.slack, by_usage=view.usage_source in self._usage_sources)
+
     def formula(self) -> str:
         price, overall, stop, slack = self._rules
+        placing = (
+            super().formula().replace("tasks, id", "rise of the node's term below, " * bool(overall) + "tasks, id")
+        )
         return (
-            f"{super().formula()}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
+            f"{placing}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
             "imbalance = sum over services of (their share of the tasks) x n (sum of tasks^2 - least) / tasks^2 "
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
             f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2) "
@@ -107,7 +146,7 @@ class Rebalance(Spread):
         by_usage = view.usage_source in self._usage_sources and self._rules.overall > 0 and trigger.kind != "repair"
         plan = BalancePlan(restored, self._rules, by_usage=by_usage)
         if trigger.kind != "repair":
-            plan.level()
+            plan.level(is_requested=trigger.kind in MoveRules.ON_DEMAND)
         if trigger.kind not in ("repair", "drift"):
             plan.keep_loading_services()
         return plan.build()

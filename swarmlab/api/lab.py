@@ -605,3 +605,7 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     moving: bool | None = None
     #: Those that hold a pause of their own, oldest first.
     holders: tuple[str, ...] = ()
+    #: Until then, single replicas wait, since nodes go and return in turn; None if they do not.
+    turns_end: Instant | None = None
+    #: Which nodes stay far below their share of the tasks, and the command that would refill them; or empty.
+    advice: str = ""

@@ -38,6 +38,7 @@ _ROOT = "swarmlab"
 _WARNINGS = frozenset(
     {
         *("plugin-failed", "plugin-left-out", "undecided", "faulty", "node-down", "node-flapping", "orphaned"),
+        "node-short",
         *("rebalance-halted", "rebalance-refused", "move-failed", "allocation-failed", "proposal-failed"),
         *("certificate-failed", "certificate-expiring", "renewal-failed", "root-rotation-failed", "root-refused"),
         *("kubernetes-unreachable", "lease-failed", "right-missing", "write-failed", "gates-late", "pod-refused"),

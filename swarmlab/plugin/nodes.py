@@ -158,6 +158,11 @@ class NodeTable(ABC):
         return self.tasks
 
     @property
+    def unreserved(self) -> Counts:
+        """Those of `tasks` that reserve no memory. Since plugin API 1.3."""
+        return np.where(self.memory_free == self.memory_total, self.tasks, np.int32(0))
+
+    @property
     def asleep(self) -> Flags:
         """A simulated machine that `swarmlab_power` has switched off, or that boots. A move to it makes it `needed`."""
         return np.zeros(len(self), np.bool_)

@@ -206,6 +206,17 @@ class ClusterView(RenamedMembers, ABC):
             targets[here] = False
         return targets
 
+    def sleeping_targets(self, group: Group, *, with_partners: bool = False) -> Flags:
+        """Return the nodes that are `asleep`, and take a task of the group once they have booted. Since API 1.3.
+
+        `with_partners`: the tasks that it must be with go there, too.
+        """
+        targets = self.nodes.asleep.copy()
+        for refusal in self.refusals(group) if targets.any() else ():
+            if refusal.kind != "unready" and not (with_partners and refusal.kind == "partner"):
+                targets &= ~refusal.mask
+        return targets
+
     def _find_equal_targets(self, task: TaskView) -> EqualTargets:
         """Return the targets of the task, and the other tasks that have the same ones."""
         group, here = self.group_of(task.service), np.arange(len(self.nodes)) == self.nodes.index(task.node_id)

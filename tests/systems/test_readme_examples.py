@@ -64,7 +64,7 @@ def local_cluster():
 @on_both
 def test_a_node_returns(system):
     def list_nodes():
-        tasks = json.loads(run("swarmlab service ps web -o json"))
+        tasks = json.loads(run("swarmlab service ps web wiki chat mail -o json"))
         return sorted(task["node"] for task in tasks if task["status"]["state"] == task["desired_state"] == "running")
 
     with local_cluster() as greeting:

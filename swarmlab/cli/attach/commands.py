@@ -64,6 +64,8 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
         if count := len(status.unknown_images):
             images = "the manager does not have their images; 'swarmlab doctor' names them"
             _say(f"{count_text(count, 'service')} will not move: {images}")
+        if status.advice:
+            _say(status.advice)
         yield swarm
 
 

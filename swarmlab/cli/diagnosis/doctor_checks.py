@@ -344,6 +344,9 @@ def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Ite
             f"{format_instant(failure.at)[:19]}Z, and is not repeated: {failure.why}",
             "remove the cause; then 'swarmlab rebalance resume' or a new spec of its tasks allows another try",
         )
+    if status.advice:
+        state, _, steps = status.advice.partition(": ")
+        yield problem(state, steps)
     if status.unknown_images:
         services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
         yield problem(

@@ -71,7 +71,8 @@ def _with_typed_remedies(planned: api.RebalancePlan, options: argparse.Namespace
         return tuple(replace(one, reason=with_kube_flag(one.reason, options.kube)) for one in kept)
 
     nodes = tuple(replace(each, kept=with_flag(each.kept)) for each in planned.nodes)
-    return replace(planned, kept=with_flag(planned.kept), nodes=nodes)
+    notes = tuple(with_kube_flag(note, options.kube) for note in planned.notes)
+    return replace(planned, kept=with_flag(planned.kept), nodes=nodes, notes=notes)
 
 
 async def apply(options: argparse.Namespace) -> int:
@@ -220,6 +221,7 @@ async def status(options: argparse.Namespace) -> None:
     async with connect(options) as client:
         found = await client.rebalance_status()
         names = await names_of(client) if options.output in ("table", "wide") else ObjectNames()
+    found = replace(found, advice=with_kube_flag(found.advice, options.kube))
     if not show_data([found.mode], found, options.output):
         _show_status(found, names, wide=options.output == "wide")
 
@@ -581,11 +583,16 @@ def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) 
         for name in sorted(used):
             left = max(0, used[name].most - used[name].used)
             rows[name] = f"{used[name].used} of {used[name].most} moves in {window}, {left} left"
-    until = {one.node: f" ({format_flapping(one)})" for one in found.flapping if one.until is not None}
-    rows["flapping"] = ", ".join(names[node] + until.get(node, "") for node in found.suspects) or "none"
+    ends = {one.node: f" ({format_flapping(one)})" for one in found.flapping if one.until is not None}
+    rows["flapping"] = ", ".join(names[node] + ends.get(node, "") for node in found.suspects) or "none"
     if found.failures:
         ways = (f"{names[one.service]} to {names[one.target] if one.target else 'any node'}" for one in found.failures)
         rows["not repeated"] = ", ".join(ways)
+    if found.turns_end is not None:
+        until = format_instant(found.turns_end)[:19]
+        rows["waiting"] = f"single replicas until {until}Z, since nodes go and return in turn"
+    if found.advice:
+        rows["note"] = found.advice
     idle = "no plan yet, the next one starts soon" if found.pending else "no plan"
     rows["running"] = f"plan {found.under_way}" if found.under_way else idle
     width = max(map(len, rows)) + 1

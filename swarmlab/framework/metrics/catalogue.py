@@ -259,6 +259,9 @@ _DEFINITIONS = {
             Label("reason", get_args(api.MoveCode)),
             unit="tasks",
         ),
+        "swarmlab_rebalance_short_nodes": _series(
+            "Nodes far below their share of the tasks, which a setting of the rebalancer would refill", unit="nodes"
+        ),
         "swarmlab_rebalance_budget_left_moves": _series(
             "Moves that the rebalancer may still make before it reaches the cluster's budget", unit="tasks"
         ),

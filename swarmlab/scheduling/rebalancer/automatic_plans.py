@@ -6,6 +6,7 @@ kept, and one later plan answers all of them.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
@@ -24,9 +25,10 @@ from swarmlab.scheduling.rebalancer.hidden_moves import explain_hidden_moves
 from swarmlab.scheduling.rebalancer.oscillation import OscillationDetector
 from swarmlab.scheduling.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
 from swarmlab.scheduling.rebalancer.plan_timing import PlanTiming, RebalancerTimer
-from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.planner import explain_short_nodes, find_advice, plan_moves
 from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
 from swarmlab.scheduling.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
+from swarmlab.scheduling.rebalancer.short_nodes import ShortNodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
@@ -81,6 +83,10 @@ class AutomaticPlans:
         self.awaited_nodes: frozenset[api.NodeId] = frozenset()
         #: When this leader has samples of the tasks that ran before its term.
         self._sampled_at = api.Instant(0)
+        #: The nodes that a step of the owner would refill, as of the last plan; none once a node or setting changes.
+        self.short_nodes = ShortNodes()
+        #: A version of the view, and such nodes in it.
+        self._found = -1, ShortNodes()
 
     @property
     def memory(self) -> PlanningMemory:
@@ -160,6 +166,10 @@ class AutomaticPlans:
                 self._triggers.drifted = True
                 if any(resource.id == promise_id(each) for each in self._blocking):
                     yield from self.plan_again(now)
+            case api.Node() as node if self.short_nodes.places and not (
+                change.kind == api.ChangeKind.UPDATED and api.node_takes_tasks(node)
+            ):
+                self.short_nodes, self._triggers.drifted = ShortNodes(), True
             case api.Cluster():
                 yield from self.read_usage(now)
 
@@ -177,6 +187,7 @@ class AutomaticPlans:
         elif len(state.failures) < len(before.failures):
             yield from self.plan_again(now)
         if before.settings != state.settings:
+            self._triggers.changed_at, self.short_nodes = now, ShortNodes()
             yield from self._set_schedule_timer(now)
             if before.settings.return_wait != state.settings.return_wait:
                 yield from self._set_stable_timer()
@@ -219,10 +230,26 @@ class AutomaticPlans:
             return ()
         context = term.context(now)
         view = create_view(context, self._host, SlotRules(context))
-        notes = StandstillNotes(view, context, proposers, self._last_plan).write(reads_usage=self._reads_usage)
+        short = explain_short_nodes(view, context, self._host, proposers)
+        notes = StandstillNotes(view, context, proposers, self._last_plan).write(short, reads_usage=self._reads_usage)
         has_refusals = bool(self._last_plan and self._last_plan.refused)
         hidden = (explain_hidden_moves(context, self._host, each, has_refusals=has_refusals) for each in proposers)
         return (*notes, *chain.from_iterable(hidden))
+
+    def read_advice(self, now: api.Instant) -> str:
+        """Return the note about the nodes that a step of the owner would refill; none while tasks move."""
+        return "" if self._term.executor.is_busy else self._find_short_nodes(now).note
+
+    def _find_short_nodes(self, now: api.Instant) -> ShortNodes:
+        term = self._term
+        if self._found[0] != term.view.version:
+            self._found = term.view.version, ShortNodes()
+            # A simulation has the note at its end. The status names a conflict of strategies.
+            with suppress(PluginError):
+                if self._host.real_time:
+                    proposers = self._host.registry.find_proposers()
+                    self._found = term.view.version, find_advice(term.context(now), self._host, proposers)
+        return self._found[1]
 
     def on_plan_ended(self, execution: PlanExecution, now: api.Instant) -> Iterator[Effect]:
         """Request the next plan: more moves may be possible, and after a failure, other nodes or tasks may do."""
@@ -327,7 +354,7 @@ class AutomaticPlans:
         if not self._term.state.settings.is_open(now):
             yield RebalancerTimer.HOURS.set_at(self._term.state.settings.next_opening(now))
             return
-        trigger = self._timing.begin_plan(self._triggers.pop_trigger(), now)
+        trigger = self._timing.begin_plan(self._triggers.pop_trigger(now), now)
         self._triggers.drifted = False
         try:
             proposers = self._host.registry.find_proposers()
@@ -351,6 +378,11 @@ class AutomaticPlans:
         if plan.faults or self._host.caller.has_faults or (self._reads_usage and self.repeats_plans):
             yield from self._plan_after_drift(now)
         yield from self._begin(plan, context)
+        before = self.short_nodes
+        # The plan after these moves finds them again.
+        self.short_nodes = ShortNodes() if plan.moves and self._term.mode != TRIAL else self._find_short_nodes(now)
+        if self.short_nodes.note and self.short_nodes.places != before.places:
+            yield Record("node-short", {"reason": self.short_nodes.note})
 
     def _begin(self, plan: VettedPlan, context: VettingContext) -> Iterator[Effect]:
         """Record the plan, and begin it, unless it is a trial or oscillates."""

@@ -17,7 +17,8 @@ _FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTE
 
 def has_ended_by_itself(task: api.Task) -> bool:
     """Return whether the task has ended by itself. One that is stopped ends as SHUTDOWN."""
-    return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE
+    has_lost_power = task.status.err.startswith((api.ENDED_WITH_ENGINE, api.ENDED_WITH_NODE))
+    return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE and not has_lost_power
 
 
 def has_succeeded(service: api.Service, task: api.Task) -> bool:

@@ -25,7 +25,7 @@ from swarmlab.scheduling.rebalancer.empty_nodes import (
 from swarmlab.scheduling.rebalancer.guards.mount_order import write_mount_order_note
 from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, SlotRules, is_closed
 from swarmlab.scheduling.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
-from swarmlab.scheduling.rebalancer.planner import join_names, plan_moves
+from swarmlab.scheduling.rebalancer.planner import QUICK_STRATEGY, join_names, plan_moves
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
 from swarmlab.scheduling.rebalancer.settings import AUTO, format_settings
@@ -37,8 +37,6 @@ from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_
 MAX_SHOWN_PLANS = 32
 #: Differences that an error lists.
 NAMED = 5
-#: The strategy that plans a second time, to show what a flag would gain.
-QUICK_STRATEGY = "rebalance"
 
 
 class _ShownPlan(NamedTuple):
@@ -161,6 +159,8 @@ class ManualPlans(Struct, eq=False):
             failures=state.failures,
             moving=term.executor.is_busy,
             unknown_images=self._find_unknown_images(now),
+            turns_end=state.turns_end if now < state.turns_end else None,
+            advice=self.rebalancer.automatic.read_advice(now),
         )
 
     def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:
@@ -178,7 +178,6 @@ class ManualPlans(Struct, eq=False):
 
     def _find_gains(self, view: Snapshot, now: api.Instant, plan: VettedPlan) -> Iterator[str]:
         """Yield what the plan would reach if single replicas could move, too."""
-        # A strategy that searches in the background would lose its search.
         if plan.strategy == QUICK_STRATEGY and any(str(ONLY_REPLICA) in each.reason for each in plan.kept):
             wider = self._make_plan(
                 view, now, plan.strategy, plan.scope._replace(allow=(*plan.scope.allow, ONE_REPLICA))

@@ -2,9 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import chain
 
 from swarmlab import api
 from swarmlab.framework.component import Effect
+from swarmlab.plugin.move_rules import ONE_REPLICA, MoveRules
 from swarmlab.scheduling.rebalancer.late_failures import (
     find_held_moves,
     find_lost_replicas,
@@ -16,7 +18,7 @@ from swarmlab.scheduling.rebalancer.state import RebalancerState
 
 
 class PastMoves:
-    """Updates `made` and `failures` of the stored state, and has lost replicas brought back."""
+    """Updates `made`, `failures` and `turns_end` of the stored state, and has lost replicas brought back."""
 
     def __init__(self, term: RebalancerTerm) -> None:
         self._term = term
@@ -28,8 +30,9 @@ class PastMoves:
                 self._term.save(partial(RebalancerState.with_new_spec, service=move.service))
         yield from self._check_lost_replicas(now)
 
-    def on_change(self, change: api.Change) -> None:
+    def on_change(self, change: api.Change, now: api.Instant) -> None:
         if isinstance(change.object, api.Node):
+            self._note_turn(change, change.object, now)
             self._undo_moves(change, change.object)
         if isinstance(change.object, api.Node | api.Service):
             self._forget_failures(change)
@@ -55,6 +58,15 @@ class PastMoves:
             if held := find_held_moves(task, context):
                 yield from self._term.executor.on_late_failure(task, held, context)
 
+    def _note_turn(self, change: api.Change, node: api.Node, now: api.Instant) -> None:
+        """Store that a node has gone or returned, if moves of single replicas may have to wait for that."""
+        old, term = change.old, self._term
+        if change.kind != api.ChangeKind.UPDATED or not isinstance(old, api.Node) or not term.is_automatic:
+            return
+        is_there = api.hosts_tasks(node)
+        if is_there != api.hosts_tasks(old) and old.description is not None and _may_move_single_replicas(term):
+            term.save(partial(RebalancerState.with_turn, node=node.id, now=now, returns=is_there))
+
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
         """Drop the effect of earlier moves to and from a node that has lost its tasks: their slots may move again."""
         before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
@@ -75,6 +87,11 @@ class PastMoves:
             self._term.save(lambda state: state.with_new_spec(new.id))
         elif has_failed and change.kind == api.ChangeKind.REMOVED:
             self._term.save(lambda state: state.without_failures(new.id))
+
+
+def _may_move_single_replicas(term: RebalancerTerm) -> bool:
+    labels = (service.spec.annotations.labels.get(MoveRules.ALLOW, "") for service in term.view.services())
+    return any(ONE_REPLICA in text for text in chain([term.state.settings.allow], labels))
 
 
 def _opens_node(change: api.Change) -> bool:

@@ -9,12 +9,15 @@ from swarmlab import api
 from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Host, Move, Moves, Strategy, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
+from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_parted, find_reunions, list_parted
 from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.guards.vetting import MoveVetting
 from swarmlab.scheduling.rebalancer.notes import write_notes, write_shared_note, write_usage_note
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN
+from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, TrialResult, find_short_nodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
@@ -22,6 +25,8 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most calls of one proposer for a plan. It is called again if all its moves are refused, or half of a swap.
 MOST_CALLS = 8
+#: The strategy that plans again, to show what a setting would gain. Others may be slow, or keep a state between calls.
+QUICK_STRATEGY = "rebalance"
 #: Most groups of parted tasks that one plan tries to join again.
 MOST_REUNIONS = 16
 _MOVED_ALREADY = api.Reason("other", "the plan moves it already")
@@ -78,8 +83,44 @@ def plan_moves(
     # Regular plans would repeat these notes in the log.
     if context.trigger.kind in ("drift", "schedule", "repair") or context.trigger.waiting or scope.nodes:
         return plan
-    notes = StandstillNotes(draft.view.after(Moves(moves=moves)), context, proposers, plan)
-    return plan._replace(notes=(*plan.notes, *notes.write(reads_usage=reads_usage)))
+    after = draft.view.after(Moves(moves=moves))
+    notes, short = (
+        StandstillNotes(after, context, proposers, plan),
+        explain_short_nodes(after, context, host, proposers),
+    )
+    return plan._replace(notes=(*plan.notes, *notes.write(short, reads_usage=reads_usage)))
+
+
+def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:
+    """Return `explain_short_nodes` for a live cluster as it is."""
+    if join_names(proposers) != QUICK_STRATEGY or sum(map(is_live, context.snapshot.tasks())) > MOST_TASKS:
+        return ShortNodes()
+    return explain_short_nodes(create_view(context, host, SlotRules(context)), context, host, proposers, is_real=True)
+
+
+def explain_short_nodes(
+    view: SchedulerView,
+    context: VettingContext,
+    host: Host,
+    proposers: Sequence[MoveProposer],
+    *,
+    is_real: bool = False,
+) -> ShortNodes:
+    """Return the nodes of `view` that a step of the owner would refill.
+
+    `is_real`: it is no simulation, even if `host` is only a clone.
+    """
+    if join_names(proposers) != QUICK_STRATEGY or view.cost_plugins or context.services:
+        return ShortNodes()
+
+    def plan(wider: VettingContext) -> TrialResult:
+        draft = _PlanDraft(wider, host, EVERYTHING, {})
+        draft.add_proposer(proposers[0])
+        return TrialResult(draft.moves, draft.view.after(Moves(moves=draft.moves)).nodes.guests)
+
+    is_automatic = (context.state.settings.mode or (AUTO if host.registry.proposers else PLAN)) == AUTO
+    form = "flags" if not (is_real or host.real_time) else "set" if is_automatic else "apply"
+    return find_short_nodes(view.nodes, context, plan, form)
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:

@@ -198,7 +198,7 @@ class Rebalancer:
                     has_state = True
                 case changed:
                     has_nodes |= isinstance(changed, api.Node)
-                    self._past.on_change(change)
+                    self._past.on_change(change, now)
                     yield from automatic.on_change(change, now)
         if has_state:
             yield from self._reload_state(now)

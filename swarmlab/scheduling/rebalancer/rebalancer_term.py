@@ -54,7 +54,10 @@ class RebalancerTerm:
         """Return the context in which a plan is vetted now."""
         nodes = self.triggers.arrivals
         history = self._read_failures()._replace(lost=nodes.losses.times)
-        return VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, history)
+        context = VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, history)
+        # Measured usage and the clock are causes of their own.
+        has_cause = self.host.hooks.usages or any(each.every for each in self.host.registry.proposers)
+        return context if has_cause or trigger.kind == "schedule" else context._replace(since=self.triggers.changed_at)
 
     def context(self, now: api.Instant) -> VettingContext:
         """Return the context for the executor, which takes the trigger from its own plan."""

@@ -1,6 +1,6 @@
-"""Says why a node stays empty or overloaded, and why a task waits that one move would free, under any proposer."""
+"""Says why a node stays short of tasks or overloaded, and why a task waits that one move would free."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 
 import numpy as np
@@ -11,10 +11,11 @@ from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.nodes import OVERLOADED
 from swarmlab.scheduling.facts.task_states import is_live, waits_for_room
-from swarmlab.scheduling.rebalancer.guards.hard_rules import find_breaking_targets, find_broken_rule, find_room
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule, find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
-from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, VettingContext
 from swarmlab.scheduling.rebalancer.notes import format_names
+from swarmlab.scheduling.rebalancer.short_nodes import SHORT, ShortNodes, find_shares, format_state
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -25,6 +26,7 @@ MOST_TRIES = 50
 #: Most waiting services that are examined.
 MOST_WAITING = 20
 _ONLY_REPLICA = api.Reason("policy", "it has one replica; the label swarmlab.rebalance.allow=one-replica lets it move")
+_LOCAL_DATA = "each has data on its node; the setting shared names storage that all nodes share"
 _MAKE_ROOM = "the setting make-room=true allows such moves (in a simulation, --set rebalancer.make-room=true)"
 
 
@@ -49,26 +51,30 @@ class StandstillNotes:
         by_rule_first = sorted(refused, key=lambda move: api.to_reason(move.why).code != "rule")
         self._refused = {move.service: str(move.why) for move in by_rule_first}
         self._kept = {each.service: each.reason for each in kept}
+        #: The reasons that keep tasks from a node for good, and those that name local data.
+        self._pinned, self._with_data = set[str](), set[str]()
         self._planner = " and ".join(dict.fromkeys(each.name for each in proposers))
 
-    def write(self, *, reads_usage: bool) -> Iterator[str]:
-        """Yield all notes. `reads_usage`: whether a proposer has read the measured usage."""
+    def write(self, short: ShortNodes, *, reads_usage: bool) -> Iterator[str]:
+        """Yield all notes, that of `short` first. `reads_usage`: whether a proposer has read the measured usage."""
+        yield from filter(None, [short.note])
         if any(each.aim == "spread" for each in self._proposers) and not self._view.cost_plugins:
-            yield from self._write_empty()
+            yield from self._write_short(short.places)
         if self._view.usage_source:
             yield from self._write_overloaded(reads_usage)
         if not self._context.state.settings.make_room:
             yield from islice(self._write_waiting(), MOST_NOTES)
 
-    def _write_empty(self) -> Iterator[str]:
-        nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[str]]()
-        crowded = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist()
-        empty = sorted(
-            np.flatnonzero(nodes.ready & (guests == 0) & bool(crowded)).tolist(), key=nodes.hostnames.__getitem__
-        )
-        for at in empty[:MOST_NOTES]:
+    def _write_short(self, explained: Collection[int]) -> Iterator[str]:
+        nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[int]]()
+        crowded, shares = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist(), find_shares(nodes)
+        is_short = nodes.ready & ((guests == 0) | (guests <= np.minimum(SHORT * shares, shares - 2))) & bool(crowded)
+        names = nodes.hostnames if is_short.any() else ()
+        short = sorted((at for at in np.flatnonzero(is_short).tolist() if at not in explained), key=names.__getitem__)
+        for at in short[:MOST_NOTES]:
             otherwise = f"{self._planner} finds no gain in the move; 'swarmlab strategy show' lists its parameters"
-            moves = {move.service: move for move in reversed([*self._list_moves(crowded)])}
+            fuller = [each for each in crowded if guests[each] > guests[at] + 1]
+            moves = {move.service: move for move in reversed([*self._list_moves(fuller)])}
             why = self._join(
                 {
                     move: self._find_reason(move, np.arange(len(nodes)) == at)
@@ -76,12 +82,13 @@ class StandstillNotes:
                     for move in moves.values()
                 }
             )
-            found.setdefault(why, []).append(nodes.hostnames[at])
-        yield from (
-            f"{format_names(names)} stay{'s' * (len(names) == 1)} empty: {why}" for why, names in found.items() if why
-        )
-        if any(found) and empty[MOST_NOTES:]:
-            yield f"further empty nodes: {format_names([*map(nodes.hostnames.__getitem__, empty[MOST_NOTES:])])}"
+            found.setdefault(why, []).append(at)
+        for why, places in found.items():
+            if why:
+                yield f"{format_state([names[at] for at in places], guests[places].sum(), shares[places].sum())}: {why}"
+        if any(found) and (further := short[MOST_NOTES:]):
+            state = "short" if guests[further].any() else "empty"
+            yield f"further {state} nodes: {format_names([names[at] for at in further])}"
 
     def _write_overloaded(self, reads_usage: bool) -> Iterator[str]:
         view, nodes = self._view, self._view.nodes
@@ -147,9 +154,9 @@ class StandstillNotes:
         return (self._checks.with_task(Move(task.id, api.NodeId(""), "")) for task in tasks)
 
     def _find_targets(self, move: Move) -> Flags:
-        room = find_room(self._view, move)
-        room[self._view.nodes.index(move.source)] = False
-        return room & ~find_breaking_targets(self._view, move, room)
+        targets = find_targets(self._view, move)
+        targets[self._view.nodes.index(move.source)] = False
+        return targets
 
     def _find_reason(self, move: Move, wanted: Flags) -> str:
         """Return what keeps the task from all wanted nodes; empty if nothing does."""
@@ -158,8 +165,11 @@ class StandstillNotes:
             each for each in view.with_replaced(move.task).refusals(group) if each.mask[at] and each.kind != "unready"
         ]
         if fixed := next((each for each in refusals if each.kind == "node" and each.mask[wanted].all()), None):
+            self._pinned.add(self._describe(fixed))
             return self._describe(fixed)
         if reason := to_automatic_reason(self._checks.check_departure(move)) or self._refused.get(move.service):
+            if isinstance(reason, api.Reason) and reason.code == "volume" and reason != UNREADABLE_IMAGE:
+                self._with_data.add(str(reason))
             return str(reason)
         if not (targets := self._find_targets(move) & wanted).any():
             return self._explain_refusal(replace(move, to=view.nodes.ids[at]), refusals)
@@ -185,9 +195,11 @@ class StandstillNotes:
         return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"
 
     def _join(self, reasons: dict[Move, str]) -> str:
-        """Return the commonest reasons, each after its services."""
+        """Return the commonest reasons, each after its services. Those of pinned services come last."""
         names: dict[str, list[str]] = {}
+        if len(self._with_data.intersection(reasons.values())) > 1:
+            reasons = {move: _LOCAL_DATA if why in self._with_data else why for move, why in reasons.items()}
         for name, why in sorted((self._view.services[move.service].name, why) for move, why in reasons.items()):
             names.setdefault(why, []).append(name)
-        commonest = sorted(names, key=lambda why: -len(names[why]))[:MOST_REASONS]
+        commonest = sorted(names, key=lambda why: (why in self._pinned, -len(names[why])))[:MOST_REASONS]
         return "; ".join(f"{format_names(names[why], MOST_REASONS)} ({why})" for why in commonest)

@@ -98,6 +98,11 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     retried: tuple[api.FailedMove, ...] = ()
     #: Services whose tasks a plan may have left without those that they must be with.
     parted: tuple[api.ServiceId, ...] = ()
+    #: The node that has returned last, and when. Both are stored only while single replicas may move.
+    returned: api.NodeId = api.NodeId("")
+    returned_at: api.Instant = api.Instant(0)
+    #: Until then, nodes go and return in turn, and single replicas wait.
+    turns_end: api.Instant = api.Instant(0)
 
     @property
     def pauses(self) -> Pauses:
@@ -182,6 +187,17 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
             if not (stopped and move.target == node)
         )
         return replace(self, made=made)
+
+    def with_turn(self, node: api.NodeId, now: api.Instant, *, returns: bool) -> "RebalancerState":
+        """Return the state after a node has gone or returned.
+
+        Nodes go *in turn* once one goes within `cooldown` after another has returned, and until none has gone or
+        returned for that long.
+        """
+        turns_end = api.after(now, self.settings.cooldown)
+        follows = self.returned not in ("", node) and now < self.returned_at + self.settings.cooldown
+        state = replace(self, turns_end=turns_end) if now < self.turns_end or (follows and not returns) else self
+        return replace(state, returned=node, returned_at=now) if returns else state
 
     def with_plan(self, plan: PlanRecord) -> "RebalancerState":
         """Return the state with this plan, which replaces an earlier record of it."""

@@ -153,6 +153,8 @@ class PendingTriggers:
         self._pending: dict[str, set[api.NodeId]] = {}
         #: Something has changed since the last plan that is no trigger, but may allow or call for a move.
         self.drifted = False
+        #: When a plan last had a cause other than a deployment: the start of the term, a node, or a setting.
+        self.changed_at = now
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
         """Add the triggers that follow from a change of a node or service."""
@@ -202,7 +204,7 @@ class PendingTriggers:
         """Whether there is any trigger."""
         return bool(self._pending) or self.arrivals.has_pending
 
-    def pop_trigger(self) -> Trigger | None:
+    def pop_trigger(self, now: api.Instant) -> Trigger | None:
         """Return all pending triggers as one, and clear them."""
         if not self.has_pending:
             return None
@@ -210,6 +212,8 @@ class PendingTriggers:
         for node, kind in self.arrivals.pop_pending().items():
             due.setdefault(kind, set()).add(node)
         self.drifted = False
+        if any(due.values()):
+            self.changed_at = now
         first = min(due, key=ORDER.index)
         return Trigger(first, tuple(sorted({node for nodes in due.values() for node in nodes})))
 

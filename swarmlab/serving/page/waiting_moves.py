@@ -5,7 +5,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import UNDER_WAY
-from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.planner import find_advice, plan_moves
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN
 from swarmlab.scheduling.rebalancer.state import load_state
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
@@ -33,6 +33,8 @@ class WaitingMoves(api.Value, frozen=True, kw_only=True):
     moves: tuple[WaitingMove, ...] = ()
     #: Names of the services that the plan is limited to; empty: it is about all.
     services: tuple[str, ...] = ()
+    #: As `api.RebalanceStatus.advice`.
+    advice: str = ""
 
 
 def find_waiting_moves(
@@ -53,6 +55,12 @@ def find_waiting_moves(
     if state.blocking_reason or any(plan.state == UNDER_WAY for plan in state.plans[-1:]):
         return WaitingMoves()
     host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))
+    try:
+        proposers = host.registry.find_proposers()
+    except api.PluginError:
+        return WaitingMoves()  # Moves would undo the work of the strategy that places tasks.
+    context = VettingContext(view, state, Trigger("manual"), state.suspects, now, (), history or FailureHistory())
+    advice = find_advice(context._replace(trigger=Trigger("drift")), host, proposers).note
     services: list[api.Service] = []
     if (state.settings.mode or (AUTO if host.registry.proposers else PLAN)) == AUTO:
         default = PLAN if state.settings.only_labelled else AUTO
@@ -60,12 +68,7 @@ def find_waiting_moves(
             one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY, default) == PLAN
         ]
         if not services:
-            return WaitingMoves()
-    try:
-        proposers = host.registry.find_proposers()
-    except api.PluginError:
-        return WaitingMoves()  # Moves would undo the work of the strategy that places tasks.
-    context = VettingContext(view, state, Trigger("manual"), state.suspects, now, (), history or FailureHistory())
+            return WaitingMoves(advice=advice)
     plan = plan_moves(context, host, proposers, PlanScope(tuple(sorted(service.id for service in services))))
     if plan.faults:
         raise plan.faults[0]
@@ -77,4 +80,5 @@ def find_waiting_moves(
             for move in plan.moves[:MOST_MOVES]
         ),
         services=tuple(sorted(map(api.name_of, services))),
+        advice=advice,
     )

@@ -48,7 +48,9 @@ def rebalance_bench(
     if new_nodes >= nodes:
         raise RuntimeError(f"{new_nodes} of {nodes} nodes are new, wanted: at least one old node")
     host = Host.load(strategy, with_default_plugins(()), strict=True)
-    run = BenchScheduler(host, seed)
+    # `rebalance` would leave it little to do on these unequal nodes.
+    placing = Host.load("spread", with_default_plugins(()), strict=True) if strategy == "rebalance" else host
+    run = BenchScheduler(placing, seed)
     synthetic = SyntheticCluster(nodes, tasks, services, seed, distinct=False, constraints=tuple(constraints))
     run.fill([*synthetic.nodes[:-new_nodes], *synthetic.services, *synthetic.tasks])
     run.time_leadership()

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from swarmlab_strategies.rebalance.measured_load import MeasuredLoad
+from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.laboratory import run_workload
 
@@ -47,9 +48,19 @@ def test_a_skipped_search_would_have_found_nothing(run, seed, monkeypatch):
         "tasks": [f"0,{rng.choice((1, 1, 3))},s{number},{SINGLE}" for number in range(12)],
         "usage": [f"{at}m,s{number},{rng.random():.2f}," for at in range(0, 180, 10) for number in range(12)],
     }
-    skipping = run(**workload)
-    monkeypatch.setattr(MeasuredLoad, "may_gain", lambda *_: True)
-    assert run(**workload).log_sha256 == skipping.log_sha256
+    plan, may_gain, skipped = Rebalance.rebalance, MeasuredLoad.may_gain, []
+
+    def plan_both_ways(strategy, view, trigger):
+        answers = []
+        monkeypatch.setattr(MeasuredLoad, "may_gain", lambda *given: answers.append(may_gain(*given)) or True)
+        moves = plan(strategy, view, trigger)
+        if answers == [False]:
+            skipped.append(moves.moves)
+        return moves
+
+    monkeypatch.setattr(Rebalance, "rebalance", plan_both_ways)
+    run(**workload)
+    assert set(skipped) == {()}
 
 
 def test_overload_outweighs_levelling(run):

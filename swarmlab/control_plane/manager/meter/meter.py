@@ -331,6 +331,7 @@ class ManagerMeter:
         state = self._rebalancer.term.state
         left = MoveBudget(state.made, state.settings, now).moves_left
         self.registry.set_gauge("swarmlab_rebalance_budget_left_moves", left)
+        self.registry.set_gauge("swarmlab_rebalance_short_nodes", len(self._rebalancer.automatic.short_nodes.places))
         stopped: dict[Labels, float] = {
             ("operator",): float(bool(state.paused)),
             ("itself",): float(bool(state.halted)),

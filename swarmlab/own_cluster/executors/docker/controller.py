@@ -335,7 +335,7 @@ class DockerController:
         code = state.get("ExitCode") or 0
         ended = parse_time(state["FinishedAt"]) if "FinishedAt" in state else None
         if ended is not None and await self._engine.has_restarted_since(ended, self._stream):
-            raise api.ExecutorError(f"task: ended with its Docker Engine (exit code {code})", exit_code=code)
+            raise api.ExecutorError(f"{api.ENDED_WITH_ENGINE} (exit code {code})", exit_code=code)
         if code != 0:
             state = (await self._with_reason(inspected))["State"]
             why = ": out of memory" if state.get("OOMKilled") else f": {state['Error']}" if state.get("Error") else ""

@@ -64,7 +64,7 @@ class ProcessController:
         with using_ports(self._name, ports):
             code = await process.wait_exit()
         if code is None:
-            raise api.ExecutorError("the task ended when its node stopped; its exit code is unknown")
+            raise api.ExecutorError(f"{api.ENDED_WITH_NODE}; its exit code is unknown")
         if process.record is not None and process.record.unhealthy:
             raise api.ExecutorError(f"unhealthy: {process.record.unhealthy}", exit_code=code)
         if code != 0:

@@ -34,7 +34,7 @@ class EarlierPluginServer(PluginServer):
                 return {}
             case "has_static_scorers":
                 return True
-            case "guests":
+            case "guests" | "unreserved":
                 return read(target, f"{table}tasks", (), result)
             case "to_list":
                 count = len(read(target, f"{table}ids", (), list[str]))

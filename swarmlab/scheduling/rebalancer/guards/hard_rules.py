@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Move, Moves
-from swarmlab.scheduling.scheduler.filters import unmasked
 from swarmlab.scheduling.scheduler.pod_violations import find_pod_violations
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -29,15 +28,15 @@ def index_of(view: SchedulerView, node: api.NodeId) -> int:
     return at
 
 
-def find_room(view: SchedulerView, move: Move) -> Flags:
-    """Return the nodes that take the task of a move: now, or once they have woken. The source's value means nothing."""
+def find_targets(view: SchedulerView, move: Move) -> Flags:
+    """Return the nodes to which the hard rules let the task of a move go: now, or once they have woken.
+
+    The source's value means nothing.
+    """
     replaced = view.with_replaced(move.task) if view.has_counting_rules(move.service) else view
     group = view.group_of(move.service)
-    room = replaced.move_capacity(group) > 0
-    if view.nodes.asleep.any():
-        lasting = [each.mask for each in replaced.refusals(group) if each.kind != "unready"]
-        room |= view.nodes.asleep & unmasked(lasting, len(room))
-    return room
+    room = (replaced.move_capacity(group) > 0) | replaced.sleeping_targets(group)
+    return room & ~find_breaking_targets(view, move, room)
 
 
 def find_lack(branch: SchedulerView, move: Move) -> api.Reason | None:

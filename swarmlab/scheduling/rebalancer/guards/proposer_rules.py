@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
 from swarmlab.plugin.views import EqualTargets
-from swarmlab.scheduling.rebalancer.guards.hard_rules import find_breaking_targets, find_room
+from swarmlab.scheduling.rebalancer.guards.hard_rules import find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard
 from swarmlab.scheduling.rebalancer.guards.rules import ExcludedTasks, SlotRules, VettingContext
@@ -85,8 +85,7 @@ class ProposerRules(SlotRules):
         if task.id in view.moved_tasks or task.id in self._excluded or self._checks.check_departure(move):
             return np.zeros(len(nodes), np.bool_)
         if key not in self._targets:
-            room = find_room(view, move)
-            self._targets[key] = room & ~find_breaking_targets(view, move, room)
+            self._targets[key] = find_targets(view, move)
         targets = self._targets[key].copy()
         left = (node for node in self.left_nodes(task.service, task.slot) if self.check_return(replace(move, to=node)))
         closed = map(nodes.index, (*left, *self._refused.get((task.service, task.node_id), ())))

@@ -19,6 +19,7 @@ limit the number of moves, are in `state.py` beside the moves that they count.
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
+from itertools import pairwise
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -41,6 +42,7 @@ from swarmlab.plugin.move_rules import (
     split_list,
 )
 from swarmlab.scheduling.facts.mounts import find_engine_socket, find_shared_writes
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, tasks_at
 from swarmlab.scheduling.moves import (
     MAX_UNAVAILABLE,
     ORDER,
@@ -48,6 +50,7 @@ from swarmlab.scheduling.moves import (
     STOP_FIRST,
     MovePromise,
     load_promise,
+    running_since,
     update_order,
 )
 from swarmlab.scheduling.rebalancer.guards.bystanders import (
@@ -95,6 +98,10 @@ LONG_WAIT = api.Duration(10 * api.SECOND)
 LONGEST_PARTING = api.Duration(10 * api.MINUTE)
 
 RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
+IN_TURN = api.Reason("recent", "it is the only replica, and waits while nodes go and return in turn")
+JUST_DEPLOYED = api.Reason(
+    "recent", "it is the only replica, and no node has changed since Docker placed it; 'rebalance apply' moves it"
+)
 UNREADABLE_IMAGE = api.Reason(
     "volume",
     "its image cannot be read, and may declare a volume, so it stays; pull the image on the manager of a Docker Swarm, "
@@ -123,6 +130,8 @@ class VettingContext(NamedTuple):
     finds_spare: bool = False
     #: The columns of earlier plans, with their derived facts; None: all is derived again.
     columns: SchedulerColumns | None = None
+    #: Only deployments have happened since then; None: the plan has another cause.
+    since: api.Instant | None = None
 
     @property
     def is_emptying(self) -> bool:
@@ -276,6 +285,8 @@ class SlotRules(MoveRules):
         why = super().check_task(task, service) or self._excluded.get(task.id) or self._check_spec(task, service)
         if why or self._context.is_emptying:
             return why
+        if service.replicas < 2 and (why := self._check_interruption(task)):
+            return why
         settings, last = self._settings, self._last.get((task.service, task.slot))
         moved_at = None if last is None or last.undone else last.at
         if moved_at is None and task.age >= settings.min_age:
@@ -289,6 +300,19 @@ class SlotRules(MoveRules):
             return api.Reason("recent", "it is younger than min-age ({})", (format_duration(settings.min_age),))
         times = self._ago(moved_at), format_duration(settings.cooldown)
         return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
+
+    def _check_interruption(self, task: TaskView) -> api.Reason | None:
+        """Return why an automatic plan for balance leaves this only replica alone; None if it need not."""
+        context, service = self._context, self._snapshot.service(task.service)
+        if self._is_requested or context.trigger.waiting or service is None:
+            return None
+        if self._now < context.state.turns_end:
+            self._postpone(context.state.turns_end)
+            return IN_TURN
+        is_deployed = context.since is not None and self._now - task.age > context.since
+        if is_deployed and self.is_moved_by_docker(service.id) and self.order_of(service) == STOP_FIRST:
+            return JUST_DEPLOYED
+        return None
 
     def _postpone(self, until: api.Instant) -> None:
         self.next_movable = until if self.next_movable is None else min(until, self.next_movable)
@@ -304,7 +328,8 @@ class SlotRules(MoveRules):
             return None
         if why := promise.staying_tasks.get(task.id):
             return api.Reason("policy", "{}", (why,))
-        if view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS):
+        is_young = view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS)
+        if is_young and not _has_served(task, self._snapshot):
             self._postpone(api.Instant(self._now + SERVER_AGE - view.run_time))
             text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
             return api.Reason("policy", text, (_JOB_WAY_OUT,))
@@ -524,6 +549,19 @@ def _may_be_job(service: api.Service, task: api.Task) -> bool:
     has_ports = service.spec.endpoint is not None and bool(service.spec.endpoint.ports)
     has_route = any(key.startswith(_PROXY_LABELS) and text != "false" for key, text in labels.items())
     return not (has_ports or has_route or has_health_check(task))
+
+
+def _has_served(task: api.Task, view: Snapshot) -> bool:
+    """Return whether an earlier task of the replica has run for `SERVER_AGE`, and none has succeeded since."""
+    has_served = False
+    for earlier, later in pairwise(tasks_at(view, SlotKey(task.service_id, task.slot))):
+        if earlier.status.state == api.TaskState.COMPLETE:
+            has_served = False
+        elif api.TaskState.RUNNING <= earlier.status.state != api.TaskState.REJECTED:
+            # A task on a lost node has reported no end.
+            end = min(ended_at(earlier), created_at(later)) if has_stopped(earlier) else created_at(later)
+            has_served |= end - (running_since(earlier) or created_at(earlier)) >= SERVER_AGE
+    return has_served
 
 
 def _find_node_address(service: api.Service, task: api.Task) -> str:

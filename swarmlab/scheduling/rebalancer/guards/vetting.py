@@ -140,8 +140,9 @@ class MoveVetting:
         view, at = self._view, index_of(self._view, move.to)
         if not view.nodes.asleep[at] or self._checks.check_departure(move):
             return False
-        refusals = view.with_replaced(move.task).refusals(self._group_of(move.service))
-        return all(each.kind in ("unready", "partner") for each in refusals if each.mask[at])
+        return bool(
+            view.with_replaced(move.task).sleeping_targets(self._group_of(move.service), with_partners=True)[at]
+        )
 
     def _find_excluded(self, done: SchedulerView, move: Move) -> set[api.NodeId]:
         """Return the nodes on which the task would break a term, a filter or a limit."""

@@ -219,6 +219,7 @@ class NodeColumns:
         self.cpu_total, self.memory_total = CopyOnWriteArray(np.int64), CopyOnWriteArray(np.int64)
         self.cpu_used, self.memory_used = CopyOnWriteArray(np.int64), CopyOnWriteArray(np.int64)
         self.tasks, self.ready = CopyOnWriteArray(np.int32), CopyOnWriteArray(np.bool_)
+        self.unreserved = CopyOnWriteArray(np.int32)
         self.losses = NodeLosses()
         #: Nodes that are `NodeTable.on_hold`. The rebalancer sets them on the columns of a plan.
         self.on_hold: Collection[api.NodeId] = ()
@@ -494,6 +495,7 @@ class NodeColumns:
             self.cpu_used,
             self.memory_used,
             self.tasks,
+            self.unreserved,
             self.ready,
             *self.generic_total.values(),
             *self.generic_free.values(),
@@ -513,7 +515,9 @@ class NodeColumns:
         #: Where tasks with another spec begin in `rows`, and what each of them reserves.
         begins: list[int] = []
         wanted: list[tuple[int, int]] = []
-        spec, service, service_rows = None, None, list[int]()
+        #: The rows of the active tasks that reserve no memory.
+        unreserved: list[int] = []
+        spec, service, service_rows, has_memory = None, None, list[int](), False
         for task in tasks:
             row = find(task.node_id)
             if row is None:
@@ -522,12 +526,15 @@ class NodeColumns:
                 spec, needs = task.spec, reservations(task.spec)
                 begins.append(len(rows))
                 wanted.append((needs.nano_cpus * sign, needs.memory_bytes * sign))
+                has_memory = needs.memory_bytes > 0
             if task.service_id is not service:
                 service = task.service_id
                 service_rows = services.setdefault(service, [])
             rows.append(row)
             if task.desired_state <= _COMPLETE:  # `is_active`, without a call for each task.
                 service_rows.append(row)
+                if not has_memory:
+                    unreserved.append(row)
             elif service:
                 self.stopping.add_each(service, (row,), sign)
             if task.endpoint is not None:
@@ -538,6 +545,10 @@ class NodeColumns:
         for name, service_rows in services.items():
             if name and service_rows:
                 self.services.add_each(name, service_rows, sign)
+        if len(unreserved) == 1:
+            self.unreserved.writable()[unreserved[0]] += sign
+        elif unreserved:
+            np.add.at(self.unreserved.writable(), np.fromiter(unreserved, np.int64), np.int32(sign))
         if len(rows) == 1:
             # Most commits of a workload have one task, and plain numbers are faster than arrays.
             self.cpu_used.writable()[rows[0]] += wanted[0][0]

@@ -32,7 +32,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
-from swarmlab.scheduling.scheduler.columns.demand import held_units, to_group
+from swarmlab.scheduling.scheduler.columns.demand import held_units, reservations, to_group
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
@@ -66,6 +66,9 @@ class BaseColumns:
         self.cpu_free: Ints = read_only(self.cpu_total - self.ordered(columns.cpu_used))
         self.memory_free: Ints = read_only(self.memory_total - self.ordered(columns.memory_used))
         self.tasks: Counts = self.ordered(columns.tasks)
+        self.unreserved: Counts = self.ordered(columns.unreserved)
+        if self.unreserved.tobytes() == self.tasks.tobytes():
+            self.unreserved = self.tasks
         self.ready: Flags = self.ordered(columns.ready)
         self.suspect = self._to_flags(columns.losses.find_suspects(now))
         self.on_hold = self._to_flags(columns.on_hold)
@@ -135,17 +138,18 @@ class BaseColumns:
 
     def _uncount(self, tasks: Iterable[api.Task], rows: Mapping[api.NodeId, int]) -> None:
         """Subtract the tasks from the numbers of tasks, not from the used resources."""
-        total = self.tasks.copy()
+        total, unreserved = self.tasks.copy(), self.unreserved.copy()
         services = {task.service_id: dict(self.services.get(task.service_id, {})) for task in tasks}
         places = []
         for task in tasks:
             row = rows.get(task.node_id)
             if row is not None:
                 total[self.node_rows.index[task.node_id]] -= 1
+                unreserved[self.node_rows.index[task.node_id]] -= not reservations(task.spec).memory_bytes
                 services[task.service_id][row] -= 1
                 places.append((task.service_id, self.node_rows.index[task.node_id]))
         self.replaced_places = tuple(places)
-        self.tasks = read_only(total)
+        self.tasks, self.unreserved = read_only(total), read_only(unreserved)
         self.services = {**self.services, **services}
 
     def cached(self, key: object, compute: Callable[[], T]) -> T:
@@ -223,10 +227,12 @@ class BranchNodeTable(NodeTable):
         "memory_free",
         "replaced",
         "tasks",
+        "unreserved",
     )
     cpu_free: Ints
     memory_free: Ints
     tasks: Counts
+    unreserved: Counts
     #: Every node has at least so much free; the filters then need not search for the minimum.
     least_cpu: int
     least_memory: int
@@ -266,7 +272,7 @@ class BranchNodeTable(NodeTable):
         """Return the root of all branches."""
         table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, PersistentMap(), PersistentMap())
         table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
-        table.last_change = None
+        table.last_change, table.unreserved = None, base.unreserved
         table.least_cpu, table.least_memory = (
             free.item(free.argmin()) if base.n else 0 for free in (base.cpu_free, base.memory_free)
         )
@@ -555,6 +561,11 @@ class BranchNodeTable(NodeTable):
         table.lineage, table.replaced = (group.service, self.lineage), self.replaced
         table._devices, table.last_change = families, TaskChange(self.last_change, group, nodes, counts)
         table._usage_before = (self._usage, nodes)
+        table.unreserved = self.unreserved
+        if not wanted.memory_bytes:
+            # Without any reservation, the two columns are one.
+            is_same = self.unreserved is self.tasks
+            table.unreserved = tasks if is_same else _take(self.unreserved, nodes, counts, -1)[0]
         return table
 
     def has_devices(self, reservation: Reservation) -> bool:
@@ -569,12 +580,14 @@ class BranchNodeTable(NodeTable):
         cpu_free, memory_free, tasks = self.cpu_free.copy(), self.memory_free.copy(), self.tasks.copy()
         # Single numbers are written much faster through a memory view.
         cpus, memory, counts = cpu_free.data, memory_free.data, tasks.data
-        changed, last = dict[str, Ints](), self.last_change
+        changed, last, unreserved = dict[str, Ints](), self.last_change, self.unreserved.copy()
         for task, node, reservation in released:
             last = TaskChange(last, task, (node,), (-1,))
             cpus[node] += reservation.nano_cpus
             memory[node] += reservation.memory_bytes
             counts[node] -= 1
+            if not reservation.memory_bytes:
+                unreserved[node] -= 1
             for kind, amount in reservation.generic.items():
                 if kind not in changed:
                     changed[kind] = self.generic_free(kind).copy()
@@ -584,7 +597,7 @@ class BranchNodeTable(NodeTable):
         table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, self._services, self._ports)
         table.least_cpu, table.least_memory = self.least_cpu, self.least_memory
         table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
-        table._devices, table.last_change = self._devices, last
+        table._devices, table.last_change, table.unreserved = self._devices, last, read_only(unreserved)
         return table
 
     def with_replaced(self, group: Group, node: int) -> "BranchNodeTable":
@@ -595,6 +608,7 @@ class BranchNodeTable(NodeTable):
         only_counts = replace(group, reservation=Reservation(), host_ports=())
         table = self.with_tasks(only_counts, np.array([node], np.int64), np.array([-1], np.int64))
         table.replaced = (*self.replaced, (group.service, node))
+        table.unreserved = self.unreserved if group.reservation.memory_bytes else table.unreserved
         return table
 
     def _with_placement(self, added: AddedTasks, nodes: Ints, counts: Ints) -> AddedTasks:

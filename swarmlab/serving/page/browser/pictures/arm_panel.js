@@ -72,7 +72,7 @@ export class ArmPanel {
     if (this.#view.scene.isLive) this.#drawOffer();
   }
 
-  /** Write the plan that waits with the command that approves it, and what pointing at a node does. */
+  /** Write the plan that waits with the command that approves it, or what would refill a node, and what pointing at a node does. */
   #drawOffer() {
     const { scene, isFollowing } = this.#view;
     const { count = 0 } = scene.waiting;
@@ -82,8 +82,12 @@ export class ArmPanel {
     const label = moves.length ? `${countOf(count, "move")}${where}` : "";
     const command = rebalanceCommand(scene, "apply");
     const hasHint = isFollowing && !scene.isKubernetes && !this.census.isShadow && this.census.arm.size > 0;
-    this.#offer.update([label, command, hasHint], () => {
+    const advice = (isFollowing && !this.census.isShadow && scene.waiting.advice) || "";
+    this.#offer.update([label, command, hasHint, advice], () => {
       const hint = hasHint ? [createElement("span", { className: "hint" }, POINTING_HINT)] : [];
+      // A note has its commands in quotes.
+      if (!label && advice)
+        return advice.split(/'(swarmlab .*?)' /).flatMap((part, at) => (at % 2 ? [createCommand(part), " "] : part));
       if (!label) return hint;
       return [
         createElement("i", { className: "dashes" }),

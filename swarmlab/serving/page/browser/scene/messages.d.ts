@@ -72,6 +72,7 @@ export interface WaitingMoves {
   count?: number;
   moves?: { slot: string; source: string; target: string; why: string }[];
   services?: string[];
+  advice?: string;
 }
 
 export interface NetworkNotice {

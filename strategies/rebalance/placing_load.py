@@ -1,0 +1,131 @@
+"""The cost by which `rebalance` places a task: the rise of the load that its moves would level afterwards."""
+
+from collections import deque
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Floats, Group, Ints, NodeTable, Placement, SortKeys, level_nodes
+
+from ..spread import sort_keys
+from .leveling import spread_branches
+from .measured_load import measure_heat
+from .memory_load import MemoryLoad
+from .node_load import find_scales, free_resources, list_other_kinds, needed_resources, total_resources
+
+#: Costs are rounded to so many digits, which are equal on all machines.
+DIGITS = 9
+
+
+class PlacingLoad:
+    """The loads of the nodes while groups are placed in turn. The means include one task of the group's service.
+
+    Args:
+        view: The cluster before the first group.
+        slack: Allowed distance from the mean. It counts only with `by_usage`: other loads are best at the mean.
+        by_usage: Whether the loads are those of `MeasuredLoad`, and not those of `ReservedLoad`.
+    """
+
+    def __init__(self, view: ClusterView, slack: float, *, by_usage: bool) -> None:
+        nodes, self._slack, self._by_usage = view.nodes, slack, by_usage
+        self._memory, self._kinds = MemoryLoad(view, measures=not by_usage), list_other_kinds(nodes)
+        sizes = np.array([self._memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
+        amounts = np.array([self._memory.used, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
+        counts = nodes.ready & (sizes > 0)
+        #: What the ready nodes have and use of memory, and of each other kind.
+        self._wholes: list[float] = np.maximum((sizes * counts).sum(axis=1), 1.0).tolist()
+        self._sums: list[float] = (amounts * counts).sum(axis=1).tolist()
+        #: The rise is a weighted sum of these rows: 1 / size, its square, and the amount times that square.
+        factors = counts / np.maximum(sizes, 1.0)
+        self._terms = np.concatenate((factors, factors * factors, factors * factors * amounts))
+        #: The last groups, with their nodes and keys. The host reads these again one step later, for its records.
+        self._last = deque[tuple[str, NodeTable, SortKeys]](maxlen=2)
+
+    def find_known_order(self, group: Group, view: ClusterView) -> SortKeys | None:
+        """Return `order` if it is that of one of the last placements."""
+        for known, nodes, keys in self._last:
+            if known == group.id and nodes is view.nodes:
+                return keys
+        return None
+
+    def place(self, group: Group, view: ClusterView) -> Placement | None:
+        """Return the placement that gives each task to the node that is then first, and add it to the loads."""
+        needs = self._list_needs(group)
+        keys = self._compute_keys(group, view, needs)
+        self._last.append((group.id, view.nodes, keys))
+        placement = level_nodes(group, view, keys)
+        if placement is None or not len(placement.nodes):
+            return None
+        own = keys[1][placement.nodes]
+        if len(own) < group.count or len(set(own.tolist())) > 1:
+            # Nodes are filled in layers, and the load decides only in the last layer of each branch. So it has to
+            # include the tasks of the lower layers.
+            branches = [np.zeros(len(view.nodes), np.int64), *spread_branches(group, view.nodes)][-1]
+            _, branches = np.unique(branches * (int(keys[0].max()) + 1) + keys[0], return_inverse=True)
+            layers = np.zeros(len(branches), np.int64)
+            np.maximum.at(layers, branches[placement.nodes], own + placement.counts - 1)
+            added = np.maximum(layers[branches] - keys[1], 0)
+            placement = level_nodes(group, view, self._compute_keys(group, view, needs, added)) or placement
+        self._add(placement, needs)
+        return placement
+
+    def order(self, group: Group, view: ClusterView) -> SortKeys:
+        """Return the keys of `spread`, with the load before the number of tasks."""
+        return self._compute_keys(group, view, self._list_needs(group))
+
+    def _list_needs(self, group: Group) -> list[float]:
+        wanted = needed_resources(group)
+        return [self._memory.of_task(group), *[wanted.get(kind, 0) for kind in self._kinds]]
+
+    def _add(self, placement: Placement, needs: list[float]) -> None:
+        places, total, rows = placement.nodes, placement.total, len(needs)
+        # With one task on each node, a number saves two passes.
+        counts = 1 if total == len(places) else placement.counts
+        for row, need in enumerate(needs):
+            if need:
+                products = self._terms[2 * rows + row]
+                products[places] = products.take(places) + self._terms[rows + row].take(places) * (counts * float(need))
+                self._sums[row] += total * need
+
+    def _compute_keys(self, group: Group, view: ClusterView, needs: list[float], added: Ints | None = None) -> SortKeys:
+        """Return `order` after `added` more tasks of the group."""
+        *first, other_tasks = sort_keys(group, view)
+        # So the means are the same for all tasks of a service, however many of them one call places.
+        missing = 1 - (np.add.reduce(first[1]).item() if np.count_nonzero(first[1]) else 0)
+        if not self._by_usage:
+            return (*first, self._find_rise(needs, added, missing), other_tasks)
+        more = 0 if added is None else added
+        # `MeasuredLoad` gives each node tasks in proportion to its memory.
+        fill = (view.nodes.guests + more + 0.5) * self._terms[0] * self._wholes[0]
+        return (*first, self._find_heat(group, view, more, missing), fill.round(DIGITS), other_tasks)
+
+    def _find_rise(self, needs: list[float], added: Ints | None, missing: int) -> Floats:
+        """Return what one more task adds to `ReservedLoad.measure` without a slack, in units of the last digit.
+
+        That is the sum of 2 x need / size x ((amount + need / 2) / size - mean) / scale², over the resources.
+        """
+        rows = len(needs)
+        means = [
+            max(need, used + missing * need) / whole
+            for need, used, whole in zip(needs, self._sums, self._wholes, strict=True)
+        ]
+        weights = [0.0] * (3 * rows)
+        for row, scale in enumerate(find_scales(means)):
+            weight = 2 * 10**DIGITS * needs[row] / scale**2
+            weights[row::rows] = -weight * means[row], weight * needs[row] / 2, weight
+        rise: Floats = np.dot(weights, self._terms)
+        if added is not None:
+            rise += 2 * added * np.dot(weights[rows : 2 * rows], self._terms[rows : 2 * rows])
+        return np.rint(rise, out=rise)
+
+    def _find_heat(self, group: Group, view: ClusterView, added: Ints | int, missing: int) -> Floats:
+        """Return how much hotter one more task makes each node."""
+        nodes, usage = view.nodes, view.usage(group)
+        needs = np.array([[usage.need_nano_cpus], [usage.need_memory_bytes]], np.float64) * usage.known.any()
+        used, total = np.array([usage.nano_cpus, usage.memory_bytes]), np.array([nodes.cpu_total, nodes.memory_total])
+        means = (used * nodes.ready).sum(axis=1, keepdims=True) + missing * needs
+        means /= np.maximum((total * nodes.ready).sum(axis=1, keepdims=True), 1.0)
+        before, after = (
+            measure_heat((used + tasks * needs) / np.where(total > 0, total, np.inf), means, self._slack)
+            for tasks in (added, added + 1)
+        )
+        return (after - before).round(DIGITS)

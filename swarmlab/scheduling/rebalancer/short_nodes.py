@@ -1,0 +1,169 @@
+"""Finds the nodes that stay far below their share of the tasks, and the step of the owner that would refill them.
+
+There are two steps, each for all services: to let single replicas move, and to declare a folder as shared. What a step
+brings is not estimated. The plan is made again with it, and without the guards that time alone ends.
+"""
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import cache
+from pathlib import PurePosixPath
+from posixpath import normpath
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab.plugin import Counts, Move, NodeTable, Trigger
+from swarmlab.plugin.move_rules import ONE_REPLICA, is_below, split_list
+from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.moves import takes_service_down
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
+from swarmlab.scheduling.rebalancer.notes import format_names
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
+from swarmlab.scheduling.scheduler.object_views import to_service_view
+
+#: A node is short if it has at most this part of its share of the tasks.
+SHORT = 0.75
+#: Steps are tried in clusters with at most so many tasks, since each takes a plan.
+MOST_TASKS = 500
+#: A suggested folder has the data of at least this part of the services that the commonest one has.
+COMMON = 0.75
+#: Folders that are not suggested: they hold the mount points of unlike storage, or they always belong to their node.
+_PARENTS = ("/", "/home", "/media", "/mnt", "/var", "/var/lib")
+_SYSTEM: tuple[str, ...] = ("/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sys", "/tmp", "/usr")  # noqa: S108
+_SYSTEM += ("/var/lib/docker", "/var/log", "/var/run")
+
+
+class TrialResult(NamedTuple):
+    """The moves of a plan that is only tried, and `NodeTable.guests` after them."""
+
+    moves: Sequence[Move]
+    guests: Counts
+
+
+class ShortNodes(NamedTuple):
+    """Nodes that a step would refill, by their places in the table, and the note about them."""
+
+    places: tuple[int, ...] = ()
+    note: str = ""
+
+
+class _Remedy(NamedTuple):
+    """Further values of the settings with these names."""
+
+    allow: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
+
+
+def find_shares(nodes: NodeTable) -> Counts:
+    """Return the guests that each node should have: an equal part, or that of its memory if that is less."""
+    sizes = np.maximum(nodes.memory_total, 1) * nodes.ready
+    parts = np.minimum(sizes / max(1, sizes.sum()), 1 / max(1, nodes.ready.sum()))
+    shares: Counts = (parts * nodes.guests[nodes.ready].sum()).round().astype(np.int32)
+    return shares
+
+
+def format_state(names: Sequence[str], has: int, share: int) -> str:
+    """Return that these nodes stay short, with all their tasks and their whole share."""
+    state = f"at {has} of about {share} tasks" if has else "empty"
+    return f"{format_names(names)} stay{'s' * (len(names) == 1)} {state}"
+
+
+def find_short_nodes(
+    nodes: NodeTable, context: VettingContext, plan: Callable[[VettingContext], TrialResult], form: str
+) -> ShortNodes:
+    """Return the nodes that a step would refill.
+
+    Args:
+        nodes: The nodes after the moves of the last plan.
+        context: That of the last plan.
+        plan: Makes a plan.
+        form: How the owner takes a step: "flags" of a simulation, "set" or "apply".
+    """
+    most = int(nodes.guests[nodes.ready].max(initial=0))
+    is_low = nodes.ready & (nodes.guests <= min(SHORT * most, most - 2))
+    if not is_low.any() or nodes.tasks.sum() > MOST_TASKS or not (steps := _list_steps(context)):
+        return ShortNodes()
+    state = context.state
+    state = replace(state, made=(), turns_end=0, settings=replace(state.settings, min_age=0))
+    trigger = Trigger("manual" if form == "apply" else "drift")
+    later = context._replace(state=state, trigger=trigger, arrived=(), since=None, columns=None)
+
+    @cache
+    def try_step(step: _Remedy) -> TrialResult:
+        return plan(PlanScope(allow=step.allow, shared=step.shared).widen(later))
+
+    best = try_step(steps[-1]).guests
+    if not (is_low & (best > nodes.guests)).any():
+        return ShortNodes()
+    has = try_step(_Remedy()).guests
+    places = np.flatnonzero(is_low & (best > has) & (has <= SHORT * (best + 1))).tolist()
+    if not places:
+        return ShortNodes()
+    gains = {step: int((try_step(step).guests - has)[places].sum()) for step in steps}
+    first = max(steps[:2], key=gains.__getitem__)
+    # The best single step comes first. Both follow if it is not enough.
+    needs_both = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
+    chosen = [first] * (gains[first] > 0) + [steps[-1]] * bool(needs_both)
+    texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
+    names = sorted(nodes.hostnames[at] for at in places)
+    share = max(int(best[places].sum()), int(find_shares(nodes)[places].sum()))
+    return ShortNodes(tuple(places), f"{format_state(names, int(has[places].sum()), share)}: {'; '.join(texts)}")
+
+
+def _list_steps(context: VettingContext) -> list[_Remedy]:
+    """Return the steps that might help. If there are two, both together are the third."""
+    view, rules = context.snapshot, SlotRules(context)
+    has_single, folders = False, Counter[str]()
+    for service in (to_service_view(each) for each in view.services() if each.spec.replicated is not None):
+        if task := next(filter(is_live, view.tasks_of(service.id)), None):
+            has_single |= service.replicas < 2 and not rules.allows(service, ONE_REPLICA)
+            shared = (*rules.shared, *split_list(service.labels.get(rules.SHARED, "")))
+            sources = [source for _, source, _ in find_local_volumes(task) if not is_below(source, shared)]
+            # A folder frees a service only if it has all of its data.
+            folders.update(set.intersection(*map(_list_folders, sources)) if sources else ())
+    steps = [_Remedy(allow=(ONE_REPLICA,))] * has_single
+    # A higher folder with a few more services may hold local data, too.
+    least = max(2, COMMON * max(folders.values(), default=0))
+    if common := sorted(folder for folder, services in folders.items() if services >= least):
+        steps.append(_Remedy(shared=(max(common, key=lambda folder: (folder.count("/"), folders[folder])),)))
+    return [*steps, _Remedy(steps[0].allow, steps[1].shared)] if len(steps) > 1 else steps
+
+
+def _list_folders(source: str) -> set[str]:
+    """Return the source of a mount and the folders above it, as far as all nodes might share them."""
+    if not source.startswith("/") or "," in source or is_below(source, _SYSTEM):
+        return set()
+    path = PurePosixPath("/", normpath(source).lstrip("/"))
+    return set(map(str, (path, *path.parents))) - set(_PARENTS)
+
+
+def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingContext, form: str) -> str:
+    """Return the command for a step, what it brings, and what it risks."""
+    wider = PlanScope(allow=step.allow, shared=step.shared).widen(context).state.settings
+    values = {"allow": wider.allow, "shared": wider.shared}
+    # The last plan may have had flags of its own.
+    values = {
+        key: text for key, text in values.items() if text and (getattr(step, key) or context.trigger.kind == "manual")
+    }
+    if form == "flags":
+        command = shlex.join(word for key, text in values.items() for word in ("--set", f"rebalancer.{key}={text}"))
+    elif form == "set":
+        command = f"'swarmlab rebalance set {_join_words([f'{key}={text}' for key, text in values.items()])}'"
+    else:
+        words = [word for key, text in values.items() for word in (f"--{key}", text)]
+        command = f"'swarmlab rebalance apply {_join_words(words)}'"
+    risks = ["each service with one replica stops briefly when it moves"] * any(
+        takes_service_down(move, context.snapshot) for move in moves
+    )
+    risks += (f"moved tasks lose their data unless all nodes share {folder}" for folder in step.shared)
+    return f"{command} would bring {gain} task{'s' * (gain != 1)}" + f", but {' and '.join(risks)}" * bool(risks)
+
+
+def _join_words(words: Sequence[str]) -> str:
+    """Return the words for a shell, without the quotes that enclose a command in a note."""
+    return " ".join(re.sub(r"[^\w@%+=:,./-]", r"\\\g<0>", word) for word in words)
