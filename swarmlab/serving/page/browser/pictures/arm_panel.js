@@ -72,7 +72,7 @@ export class ArmPanel {
     if (this.#view.scene.isLive) this.#drawOffer();
   }
 
-  /** Write the plan that waits with the command that approves it, or what would refill a node, and what pointing at a node does. */
+  /** Write the plan that waits or the step that refills a node, with its command, and what pointing at a node does. */
   #drawOffer() {
     const { scene, isFollowing } = this.#view;
     const { count = 0 } = scene.waiting;
