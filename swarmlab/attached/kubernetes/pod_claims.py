@@ -25,7 +25,6 @@ from swarmlab.framework.component import Effect, PostEvent
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Placement
 from swarmlab.scheduling.scheduler import filters
-from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Returns the cluster at a commit, as the scheduler sees it.
@@ -134,5 +133,5 @@ def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable
         return "it is gone"
     refusals = filters.refusals(view.group_of(task.service_id), view.table)
     if not is_gated:
-        refusals = [each for each in refusals if each.plugin in (TAINTS, NODE_SELECTOR)]
+        refusals = [each for each in refusals if each.kind == "node"]
     return ", ".join(dict.fromkeys(each.reason for each in refusals if each.mask[at]))

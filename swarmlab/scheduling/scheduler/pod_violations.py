@@ -84,9 +84,8 @@ def _take(placed: Sequence[tuple[api.Task, int]], codes: Ints, surplus: Ints) ->
 
 def _find_surplus(pod: PodFilter, own: Ints, table: BranchNodeTable) -> Iterator[_Surplus]:
     counter, nodes = PodCounter(table, with_replaced=False), np.arange(len(own))
-    for refusal in pod.nodes.refusals:
-        if refusal.plugin == NODE_SELECTOR:
-            yield NODE_SELECTOR, refusal.reason, nodes, own * refusal.mask
+    for mask, reason in pod.nodes.unmet:
+        yield NODE_SELECTOR, reason, nodes, own * mask
     for term in pod.near:
         # A pod that its own term selects is its own neighbour: Kubernetes lets the first one go anywhere.
         yield POD_AFFINITY, term.reason, nodes, own * (term.topology.around(counter.running(term.services)) <= 0)

@@ -25,7 +25,8 @@ from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan,
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, StartAttempt
 from swarmlab.scheduling.moves import MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
-from swarmlab.scheduling.scheduler.filters import CONSTRAINTS, READY, RESOURCES
+from swarmlab.scheduling.scheduler.filters import resource_capacity
+from swarmlab.scheduling.scheduler.room import shape_of
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
@@ -199,10 +200,8 @@ def _find_needed(
         if target:
             room = room * (np.arange(len(room)) == view.nodes.index(api.NodeId(target)))
         if not room.any():
-            if (
-                all(refusal.plugin in (READY, RESOURCES, CONSTRAINTS) for refusal in view.refusals(group))
-                and not target
-            ):
+            shape = shape_of([group])
+            if shape is not None and not resource_capacity(shape.groups[0], view.table).any():
                 misfits.add((first.spec.resources, first.spec.placement))
             continue
         counts = np.zeros_like(room)

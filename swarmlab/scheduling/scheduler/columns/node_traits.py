@@ -62,6 +62,8 @@ class AllowedNodes(NamedTuple):
     refusals: tuple[Refusals, ...]
     #: Nodes that no refusal has.
     allowed: Flags
+    #: For each selector or node affinity: the nodes that do not meet it, and the reason.
+    unmet: tuple[tuple[Flags, str], ...]
 
 
 class TraitColumns:
@@ -170,7 +172,7 @@ class TraitColumns:
             for mask, reason in some
             if mask.any()
         )
-        return AllowedNodes(selected, tolerated, refusals, self._without([*unmet, *tainted]))
+        return AllowedNodes(selected, tolerated, refusals, self._without([*unmet, *tainted]), tuple(unmet))
 
     def _with_taints(self, taints: Iterable[Taint]) -> Flags:
         found = np.zeros(self.n, np.bool_)
