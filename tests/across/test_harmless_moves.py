@@ -290,7 +290,7 @@ def test_a_single_replica_with_a_port_of_its_node_stays(swarm):
 
 
 def test_single_replicas_are_down_one_at_a_time(swarm):
-    names = [f"member{number}" for number in range(6)]
+    names = [f"member{number}" for number in range(7)]
     cluster = swarm("--strategy rebalance", workers=1)
     cluster.type("rebalance set allow=one-replica", *(f"service create --name {name} nginx" for name in names))
     cluster.pass_time("10s")

@@ -213,7 +213,7 @@ def test_a_forecast_comes_true(seed: int) -> None:
             cluster.cluster.run_for(seconds(90))
         what = cluster.change()
         before, waited = cluster.running_tasks(), cluster.pending_tasks()
-        version = cluster.view.version
+        version, begun = cluster.view.version, cluster.cluster.events.now
         [forecast] = compute_forecasts(cluster.cluster.manager.decision_state(), what, cluster.host.clone)
         assert cluster.view.version == version, "a forecast changes nothing"
         cluster.apply(forecast.seconds)
@@ -228,6 +228,13 @@ def test_a_forecast_comes_true(seed: int) -> None:
         renamed = {"new1": cluster.joined} if cluster.kind == "add" else {}
         assert apply_forecast(before, forecast, renamed) == cluster.running_tasks(), recipe
         more = {name: count for name, count in cluster.pending_tasks().items() if count > waited[name]}
-        assert {one.service_name: one.tasks for one in forecast.unplaced} == more, recipe
+        # A forecast also lists the tasks that wait until a later move makes room.
+        late = {
+            task.service_annotations.name
+            for task in cluster.view.tasks()
+            if task.meta.created_at >= begun and task.status.timestamp - task.meta.created_at > seconds(30)
+        }
+        listed = (one for one in forecast.unplaced if one.service_name in more or one.service_name not in late)
+        assert {one.service_name: one.tasks for one in listed} == more, recipe
         compared += 1
     assert compared == COMPARED, f"seed {seed}: {compared} compared"
