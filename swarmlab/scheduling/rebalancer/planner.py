@@ -16,7 +16,7 @@ from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, 
 from swarmlab.scheduling.rebalancer.guards.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.guards.vetting import MoveVetting
 from swarmlab.scheduling.rebalancer.notes import write_notes, write_shared_note, write_usage_note
-from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN
+from swarmlab.scheduling.rebalancer.settings import AUTO
 from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, TrialResult, find_short_nodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import MoveBudget
@@ -84,10 +84,8 @@ def plan_moves(
     if context.trigger.kind in ("drift", "schedule", "repair") or context.trigger.waiting or scope.nodes:
         return plan
     after = draft.view.after(Moves(moves=moves))
-    notes, short = (
-        StandstillNotes(after, context, proposers, plan),
-        explain_short_nodes(after, context, host, proposers),
-    )
+    notes = StandstillNotes(after, context, proposers, plan)
+    short = explain_short_nodes(after, context, host, proposers)
     return plan._replace(notes=(*plan.notes, *notes.write(short, reads_usage=reads_usage)))
 
 
@@ -118,7 +116,7 @@ def explain_short_nodes(
         draft.add_proposer(proposers[0])
         return TrialResult(draft.moves, draft.view.after(Moves(moves=draft.moves)).nodes.guests)
 
-    is_automatic = (context.state.settings.mode or (AUTO if host.registry.proposers else PLAN)) == AUTO
+    is_automatic = context.state.settings.find_mode(has_proposers=bool(host.registry.proposers)) == AUTO
     form = "flags" if not (is_real or host.real_time) else "set" if is_automatic else "apply"
     return find_short_nodes(view.nodes, context, plan, form)
 

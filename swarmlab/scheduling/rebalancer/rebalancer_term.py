@@ -10,7 +10,7 @@ from swarmlab.plugin import Host, Trigger
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import to_plan_record
 from swarmlab.scheduling.rebalancer.plan_executor import PlanExecutor
-from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.scheduling.rebalancer.settings import AUTO, TRIAL
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
 from swarmlab.scheduling.rebalancer.triggers import PendingTriggers
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
@@ -42,8 +42,8 @@ class RebalancerTerm:
 
     @property
     def mode(self) -> str:
-        """The mode: "auto", "trial" or "plan". If it is not set, "auto" if a strategy or plugin moves tasks."""
-        return self.state.settings.mode or (AUTO if self.host.registry.proposers else PLAN)
+        """The mode: "auto", "trial" or "plan"."""
+        return self.state.settings.find_mode(has_proposers=bool(self.host.registry.proposers))
 
     @property
     def is_automatic(self) -> bool:

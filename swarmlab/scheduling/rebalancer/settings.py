@@ -56,6 +56,10 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
     #: Automatic plans move no task to a node for this long after it has joined or returned.
     return_wait: api.Duration = api.Duration(0)
 
+    def find_mode(self, *, has_proposers: bool) -> str:
+        """Return the mode. If it is not set, it is "auto" if a strategy or plugin moves tasks."""
+        return self.mode or (AUTO if has_proposers else PLAN)
+
     def is_open(self, now: api.Instant) -> bool:
         """Return whether automatic plans are allowed at this time of day."""
         time = now % DAY

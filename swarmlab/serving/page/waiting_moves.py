@@ -62,7 +62,7 @@ def find_waiting_moves(
     context = VettingContext(view, state, Trigger("manual"), state.suspects, now, (), history or FailureHistory())
     advice = find_advice(context._replace(trigger=Trigger("drift")), host, proposers).note
     services: list[api.Service] = []
-    if (state.settings.mode or (AUTO if host.registry.proposers else PLAN)) == AUTO:
+    if state.settings.find_mode(has_proposers=bool(host.registry.proposers)) == AUTO:
         default = PLAN if state.settings.only_labelled else AUTO
         services = [
             one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY, default) == PLAN
