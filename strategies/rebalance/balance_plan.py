@@ -220,9 +220,8 @@ class BalancePlan:
         The first task of an empty node always is.
         """
         plans = [plan for plan in self._plans.values() if plan.service.replicas == 1 and plan.has_moves]
-        plans = [
-            plan for plan in plans if plan.service.id not in self._view.depended_services
-        ]  # They move with others.
+        tied = set(self._view.depended_services)  # They move together with others.
+        plans = [plan for plan in plans if plan.service.id not in tied]
         if not plans:
             return branch
         load = self._load_of(branch, has_slack=False)
