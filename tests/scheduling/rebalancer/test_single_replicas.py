@@ -2,6 +2,7 @@
 
 import json
 import random
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -14,7 +15,8 @@ from swarmlab_strategies.rebalance.strategy import Rebalance
 from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Host, Placement, Trigger
+from swarmlab.plugin import Host, Placement, Trigger, hookimpl
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules
 from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself
@@ -227,3 +229,40 @@ def test_a_task_is_placed_by_the_cost_of_the_moves(seed):
         amounts = load.amounts + np.outer(need := load.need(group), own - one.nodes.tasks_of(service))
         rise = load.measure(np.arange(4), amounts + need[:, None]) - load.measure(np.arange(4), amounts)
         assert Rebalance().order(group, view)[-2] / 1e9 == pytest.approx(rise, abs=1e-6)
+
+
+def test_scaling_down_keeps_the_zones_of_a_cluster_even():
+    cluster = start(singles=0, sizes=(), mode="plan")
+    for name in ("a1", "a2", "a3", "b1"):
+        cluster.join(name, labels={"zone": name[0]})
+    for replicas in (12, 4):
+        cluster.deploy("web", replicas=replicas, spread_over=("node.labels.zone",))
+        cluster.wait(1)
+        assert cluster.counts("web")[3] == replicas / 2
+
+
+@pytest.mark.parametrize("usage", ["off", "on"])
+def test_the_step_refills_a_node_beside_all_kinds_of_rules(usage):
+    def swarmlab_filter(task, node):
+        return task.service != "s0" or node.name == "a1"
+
+    shipped = Host.load("rebalance", ["affinity"], {"usage": usage})
+    plugins = {**shipped.hooks.plugins, "mine": SimpleNamespace(swarmlab_filter=hookimpl(swarmlab_filter))}
+    cluster = LongCluster(Host(shipped.strategy, plugins, strict=True))
+    cluster.host.usage_history = UsageHistory()
+    for name, size in (("a1", 8), ("a2", 4), ("b1", 16)):
+        cluster.join(name, cpus=8, memory=f"{size}GiB", labels={"zone": name[0]})
+    cluster.deploy("agent", mode="global")
+    cluster.deploy("web", replicas=2, spread_over=("node.labels.zone",))
+    for number in range(12):
+        cluster.deploy(f"s{number}", labels={"swarmlab.affinity.term": "service==s2"} if number == 3 else {})
+    mount(cluster, "s1", "/srv/rows")
+    cluster.wait(20)
+    assert cluster.moves == 0
+    reboot(cluster, "b1")
+    assert advise(cluster).startswith("b1 stays at 1 of about")
+    data = cluster.counts("s1")
+    cluster.set(allow="one-replica")
+    cluster.wait(5)
+    assert (count_tasks(cluster)[2] >= 6, advise(cluster), cluster.counts("web")[2]) == (True, "", 1)
+    assert (cluster.counts("s0"), cluster.counts("s1"), cluster.counts("s2")) == ([1, 0, 0], data, cluster.counts("s3"))
