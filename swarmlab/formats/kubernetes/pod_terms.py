@@ -134,6 +134,13 @@ def pinned_rules(rules: PodRules, others: Sequence[str]) -> PodRules:
     return replace(rules, nodes=nodes, unmodelled=tuple(each for each in rules.unmodelled if each != DAEMON_NODE))
 
 
+def declared_daemon_rules(rules: PodRules, pod: Pod) -> PodRules:
+    """Return the rules for the template of a DaemonSet. Its node affinity is still that of its author."""
+    required = pod.spec.affinity.node_affinity.required_during_scheduling_ignored_during_execution
+    nodes = replace(rules.nodes, terms=required.node_selector_terms)
+    return replace(rules, nodes=nodes, unmodelled=tuple(each for each in rules.unmodelled if each != DAEMON_NODE))
+
+
 def daemon_node(pod: Pod) -> str:
     """Return the node that a pod of a DaemonSet has, or waits for; empty if it is unknown."""
     required = pod.spec.affinity.node_affinity.required_during_scheduling_ignored_during_execution

@@ -1,4 +1,4 @@
-"""Reads the JSON and YAML documents of inventories."""
+"""Reads the JSON and YAML documents of inventories and manifests."""
 
 import json
 import re
@@ -16,6 +16,14 @@ from swarmlab.laboratory.traces.trace import SkippedRows
 _BLANK = re.compile(r"\s*")
 #: Kind of a node, a pod, or a list of them in Kubernetes, in JSON or YAML.
 _KIND = re.compile(r"""^[^#\n]*?\bkind["']?\s*:\s*["']?(Node|Pod)(List)?\b""", re.MULTILINE)
+#: The first key of nearly each object of Kubernetes. Its kind may follow only after a long text.
+_API_VERSION = re.compile(r"""^(- +|[\[{ ]*\{ *)?["']?apiVersion["']? *:|\A[\s\[{]*"apiVersion"\s*:""", re.MULTILINE)
+_CONTROLLER = re.compile(
+    r"""^kind *: *["']?(Deployment|(Stateful|Daemon|Replica)Set|Job|Kustomization)\b""", re.MULTILINE
+)
+#: Bytes of a file that show whether it is a manifest.
+_START = 1 << 16
+_ENDINGS = (".json", ".yaml", ".yml")
 
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
@@ -24,11 +32,48 @@ class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
 
 # kubectl prints the text `=` without quotes.
 _InventoryLoader.add_constructor("tag:yaml.org,2002:value", lambda _, node: node.value)
+# For Kubernetes, a label such as 2026-01-31 is a text.
+_InventoryLoader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)
 
 
 def is_kubernetes(start: str) -> bool:
+    """Return whether a file that begins with this text has objects of Kubernetes."""
+    if has_nodes_or_pods(start) or _API_VERSION.search(start) or _CONTROLLER.search(start):
+        return True
+    return all(re.search(rf'[{{,]\s*"{key}"\s*:', start) for key in ("apiVersion", "kind", "metadata"))
+
+
+def has_nodes_or_pods(start: str) -> bool:
     """Return whether a file that begins with this text has nodes or pods of Kubernetes."""
     return _KIND.search(start) is not None
+
+
+def find_manifests(folder: Path) -> Iterator[Path]:
+    """Yield the files with objects of Kubernetes in a folder and below it, except in hidden folders."""
+    for file in sorted(folder.iterdir()):
+        if file.is_dir():
+            yield from () if file.name.startswith(".") or file.is_symlink() else find_manifests(file)
+        elif _is_document(file):
+            try:
+                start = read_text(file, _START)
+            except api.InvalidSpec:
+                continue  # Such as an empty or a binary file.
+            if is_kubernetes(start) or plain_name(file).startswith("kustomization."):
+                yield file
+
+
+def _is_document(file: Path) -> bool:
+    return plain_name(file).endswith(_ENDINGS) and file.is_file() and file.stat().st_size > 1
+
+
+def list_documents(path: Path) -> list[Path]:
+    """Return the file itself, or the JSON and YAML files of a folder."""
+    return [*filter(_is_document, sorted(path.iterdir())), *find_dumped_pods(path)] if path.is_dir() else [path]
+
+
+def has_scenario_keys(start: str) -> bool:
+    """Return whether a file that begins with this text has a main key of a scenario."""
+    return re.search(r"(?m)^(nodes|services|events|until) *:", start) is not None
 
 
 def is_stack(start: str) -> bool:
@@ -49,13 +94,10 @@ def read_documents(path: Path) -> Iterator[tuple[Path, dict[str, Any]]]:
         NotFound: The file does not exist.
         InvalidSpec: A document is invalid, or has something else than objects.
     """
-    files = [path]
-    if path.is_dir():
-        files = [file for file in sorted(path.iterdir()) if plain_name(file).endswith((".json", ".yaml", ".yml"))]
-        files += find_dumped_pods(path)
-    for file in files:
+    for file in list_documents(path):
         text = read_text(file)
-        documents = _read_json(file, text) if text.lstrip().startswith(("{", "[")) else _read_yaml(file, text)
+        is_json = text.lstrip().startswith(("{", "[")) and not re.match(r"\s*\{\s*(\{|\w+:)", text)
+        documents = _read_json(file, text) if is_json else _read_yaml(file, text)
         for document in documents:
             for item in document if isinstance(document, list) else [document]:
                 if not isinstance(item, dict):
@@ -111,4 +153,11 @@ def _read_yaml(file: Path, text: str) -> Iterator[Any]:
             if document is not None:
                 yield document
     except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        # Only the place of the error counts: the rules of Prometheus in a ConfigMap have such braces, too.
+        if mark and any("{{" in line for line in text.split("\n")[max(mark.line - 1, 0) : mark.line + 1]):
+            raise api.InvalidSpec(
+                f"{file}:{mark.line + 1}: a template, wanted: the rendered manifests, as from "
+                "'helm template CHART > app.yaml'"
+            ) from error
         raise api.InvalidSpec(f"{file}: neither JSON nor YAML: {error}") from error

@@ -28,8 +28,10 @@ from swarmlab.laboratory.traces.trace import (
     TraceMachine,
     build_trace,
     describe_late_start,
+    is_global,
     merge_reports,
     report_notes,
+    with_columns,
 )
 from swarmlab.laboratory.traces.usage_curves import join_curves
 
@@ -103,7 +105,7 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
                 found = replace(found, machines=open_cluster(cluster, seed).machines)
             found = _transform(found, piece, seed, place)
         elif isinstance(source := _read_source(piece, seed, place), Trace):
-            found = source if found is None else _join(found, source)
+            found = source if found is None else _join_sources(found, source)
         else:
             samples += source
     found = _with_usage(found, samples)
@@ -172,7 +174,7 @@ def open_machines(text: str) -> tuple[tuple[TraceMachine, ...], list[str]]:
 def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
     """Return the workload on the machines of `--cluster`, if any, with the events of both; and notes about that."""
     if not text:
-        return trace, []
+        return _with_daemon_nodes(trace), []
     machines, events, notes, doubts = open_cluster(text, seed)
     own = _events_on(machines, trace)
     if lost := len(trace.events) - len(own):
@@ -183,7 +185,15 @@ def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
         trace = replace(trace, about={**trace.about, "doubts": [*trace.about.get("doubts", ()), *doubts]})
     # Both may be the same source.
     merged = own if own == events else tuple(sorted((*own, *events), key=lambda event: event.at))
-    return replace(trace, machines=machines, events=merged), notes
+    return _with_daemon_nodes(replace(trace, machines=machines, events=merged)), notes
+
+
+def _with_daemon_nodes(trace: Trace) -> Trace:
+    if not any(map(is_global, trace.kinds)):
+        return trace
+    from swarmlab.laboratory.traces.daemon_sets import with_daemon_nodes  # Most runs can save this import.
+
+    return with_daemon_nodes(trace)
 
 
 def _list_steps(text: str) -> list[str]:
@@ -200,7 +210,7 @@ def _events_on(machines: tuple[TraceMachine, ...], trace: Trace) -> tuple[Machin
 
 
 def is_scenario(workload: str) -> bool:
-    """Return whether the value of `--workload` names a scenario: a YAML file that is no stack and no inventory."""
+    """Return whether the value of `--workload` names a scenario: a YAML file that is not of Docker or Kubernetes."""
     path = Path(workload)
     if path.suffix not in (".yml", ".yaml") or workload.startswith(("kubernetes:", "stack:")):
         return False
@@ -231,24 +241,30 @@ def as_pool(workload: str) -> str:
     return " | ".join([f"{file}?{settings}{'&' * bool(settings)}per=job", *(piece for _, piece in rest)])
 
 
-def _is_stack(source: str) -> bool:
+def _is_declared(source: str) -> bool:
+    """Return whether a source is a stack or manifests."""
     try:
-        return source.partition(":")[0] != SWARM and _locate(source)[0] == "stack"
+        name = "" if source.partition(":")[0] == SWARM else _locate(source)[0]
+        return name == "stack" or (name == "kubernetes" and _has_only_manifests(open_trace(source)))
     except (api.NotFound, api.InvalidSpec):
         return False  # Its first run reports that, with the exit code of a failed run.
+
+
+def _has_only_manifests(trace: Trace) -> bool:
+    return trace.about.get("format") == "kubernetes" and STACK_SERVICES in trace.about and "running" not in trace.about
 
 
 def is_recorded(workload: str) -> bool:
     """Return whether a workload has tasks from a file or a swarm. Then other seeds give no independent workloads.
 
-    Steps such as `thin` do not change that: all that they choose is from the same recording. A stack file records
-    nothing, and counts like a scenario.
+    Steps such as `thin` do not change that: all that they choose is from the same recording. A stack file or a
+    manifest records nothing, and counts like a scenario.
     """
     if is_scenario(workload):
         return False
     sources = [piece for joint, piece in _split(workload) if joint == "+"]
     others = [piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS]
-    others = [piece for piece in others if not _is_stack(piece)]
+    others = [piece for piece in others if not _is_declared(piece)]
     # Beside a generator, a file may have only machines.
     return others == sources or any(len(open_trace(piece)) for piece in others)
 
@@ -346,17 +362,28 @@ def _transform(trace: Trace, text: str, seed: int, place: int) -> Trace:
     return step.apply(trace, read_settings(rest, step.settings, word), _derive_rng(seed, place, word))
 
 
+def _join_sources(one: Trace, other: Trace) -> Trace:
+    """Return `_join`, in which the order of manifests does not matter. Raises InvalidSpec if one repeats a service."""
+    formats = one.about.get("format"), other.about.get("format")
+    both = {kind.name for kind in one.kinds} & {kind.name for kind in other.kinds}
+    if both and formats[1] == "stack":
+        raise api.InvalidSpec(
+            f"two sources have the service {min(both)}, wanted: FILE?override=FILE for one stack, or ?name= for two"
+        )
+    if both and formats == ("kubernetes",) * 2 and STACK_SERVICES in {*one.about, *other.about}:
+        raise api.InvalidSpec(f"two sources have the workload {min(both)}, wanted: one, or FILE?namespace=NAME for two")
+    joined = _join(one, other)
+    if not all(_has_only_manifests(trace) or not len(trace) for trace in (one, other)) or not len(joined):
+        return joined
+    ranks = np.argsort(np.argsort([kind.name for kind in joined.kinds]))
+    return with_columns(joined, batch=ranks[joined.kind])
+
+
 def _join(one: Trace, other: Trace) -> Trace:
     """Return a trace with the tasks of both, and the machines of the one that has any."""
     if one.machines and other.machines:
         raise api.InvalidSpec(
             f"{one.name} and {other.name} both have machines, wanted: at most one source with machines"
-        )
-    if other.about.get("format") == "stack" and (
-        both := {kind.name for kind in one.kinds} & {kind.name for kind in other.kinds}
-    ):
-        raise api.InvalidSpec(
-            f"two sources have the service {min(both)}, wanted: FILE?override=FILE for one stack, or ?name= for two"
         )
     kinds = list(one.kinds)
     names = {kind.name: place for place, kind in enumerate(kinds)}

@@ -1,5 +1,6 @@
 """Trace formats: their readers, and the detection of a file's format."""
 
+import shlex
 from collections.abc import Callable, Sequence
 from functools import cache
 from importlib import import_module
@@ -43,7 +44,7 @@ FORMATS = {
     "stack": "stack",
     "usage": "usage_format",
 }
-STACK, USAGE = "stack", "usage"
+KUBERNETES, STACK, USAGE = "kubernetes", "stack", "usage"
 #: The only binary format.
 RECORDING = "recording"
 #: Users' own tables, whose columns have many names. The other formats come first.
@@ -113,17 +114,19 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         # PBS names files by their days, and PlanetLab folders.
         names = {plain_name(file) for file in files if not (file.name.isdecimal() and file.is_dir())}
         if names & {"nodes.json", "nodes.yaml"} and find_dumped_pods(path):
-            return "kubernetes", path
+            return KUBERNETES, path
         # Some publishers name the folder after the table, and its files by their numbers.
         whole = names | {path.resolve().name.lower()} if has_prefix(names, "part-", "0000") else names
         found = {name: path for name in FORMATS if name != STACK and find_reader(name).folder(whole)}
-        found = found or _formats_inside(files, path)
+        found = found or _with_manifests(_formats_inside(files, path), path)
         seen = ", ".join(file.name for file in files[:5]) or "nothing"
     elif is_recording(path):
         return RECORDING, path
     else:
         start = read_text(path, START)
         found = dict.fromkeys(_formats_of(start) or by_name, path)
+        if not found:
+            _refuse_scenario(path, start)
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if found.keys() == {STACK, USAGE}:
         raise api.InvalidSpec(f"{path}: a stack and usage, wanted: their files, as in '{found[STACK]} + FILE'")
@@ -138,6 +141,31 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     )
 
 
+def _refuse_scenario(path: Path, start: str) -> None:
+    from swarmlab.laboratory.traces.documents import has_scenario_keys
+
+    if path.suffix in (".yml", ".yaml") and has_scenario_keys(start):
+        raise api.InvalidSpec(
+            f"{path}: a scenario, wanted: a trace, a stack or manifests. A scenario has no list of tasks, and takes "
+            f"no steps or other sources; run it with: swarmlab sim run --workload {shlex.quote(str(path))}"
+        )
+
+
+def _with_manifests(found: dict[str, Path], folder: Path) -> dict[str, Path]:
+    """Return the formats of a folder. Manifests of Kubernetes count unless they lie beside another workload."""
+    from swarmlab.laboratory.traces.documents import find_manifests
+
+    if found.keys() - {KUBERNETES, USAGE}:
+        return found
+    if not any(file != found.get(KUBERNETES) for file in find_manifests(folder)):
+        return found
+    if USAGE in found:
+        raise api.InvalidSpec(
+            f"{folder}: manifests and usage, wanted: both named, as in '{KUBERNETES}:{folder} + FILE'"
+        )
+    return {KUBERNETES: folder}
+
+
 def _formats_of(start: str) -> list[str]:
     """Return the formats of a file that begins with this text."""
     from swarmlab.laboratory.traces.documents import is_stack
@@ -150,15 +178,18 @@ def _formats_of(start: str) -> list[str]:
 
 def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     """Return {format: path to read} for the first files of a folder, whatever their names are."""
+    from swarmlab.laboratory.traces.documents import has_nodes_or_pods
+
     found: dict[str, list[Path]] = {}
     for file in files[:MOST_FILES]:
         first = next((inside for inside in sorted(file.iterdir()) if inside.is_file()), file) if file.is_dir() else file
         try:
-            names = _formats_of(read_text(first, START))
+            start = read_text(first, START)
         except (api.InvalidSpec, api.NotFound):
             continue
-        for name in names:
-            found.setdefault(name, []).append(first)
+        for name in _formats_of(start):
+            if name != KUBERNETES or has_nodes_or_pods(start):
+                found.setdefault(name, []).append(first)
     # Such files often lie beside a trace.
     found = {name: paths for name, paths in found.items() if name not in (STACK, USAGE)} or found
     return {

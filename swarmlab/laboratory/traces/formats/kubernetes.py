@@ -1,7 +1,8 @@
-"""Reads Kubernetes inventories: the nodes and pods that `kubectl get nodes,pods -A -o json` prints.
+"""Reads inventories of Kubernetes, as `kubectl get nodes,pods -A -o json` prints them, and manifests.
 
 All pods arrive at the beginning and stay. Tasks of a trace have no node, so running pods are placed again. Only pods of
-a DaemonSet and static pods return to their nodes; they arrive before the others.
+a DaemonSet and static pods return to their nodes; they arrive before the others. The DaemonSet of a manifest is a
+global service.
 """
 
 from collections import Counter
@@ -15,10 +16,17 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi.services import find_invalid_labels
 from swarmlab.formats.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_quantity
-from swarmlab.formats.kubernetes.pod_terms import DAEMON_NODE, NAMESPACE_TERMS, daemon_node, pinned_rules, to_pod_rules
+from swarmlab.formats.kubernetes.pod_terms import (
+    DAEMON_NODE,
+    NAMESPACE_TERMS,
+    daemon_node,
+    declared_daemon_rules,
+    pinned_rules,
+    to_pod_rules,
+)
 from swarmlab.formats.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
 from swarmlab.formats.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
-from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
 from swarmlab.formats.kubernetes.workloads import (
     IMAGE,
     IMAGES,
@@ -32,9 +40,12 @@ from swarmlab.formats.kubernetes.workloads import (
 )
 from swarmlab.laboratory.traces.documents import is_kubernetes, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, read_objects
+from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, list_files, read_objects
+from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable, list_declared_pods
+from swarmlab.laboratory.traces.formats.kubernetes_moves import with_move_rules
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
+    STACK_SERVICES,
     SkippedRows,
     TaskKind,
     Trace,
@@ -43,6 +54,7 @@ from swarmlab.laboratory.traces.trace import (
     deduplicate_names,
     factorize,
 )
+from swarmlab.plugin import parse_switch
 from swarmlab.scheduling.scheduler.columns.demand import reservations
 
 #: Controllers whose pods are replicas of one service.
@@ -51,6 +63,8 @@ REPLICATED = ("ReplicaSet", "StatefulSet", "ReplicationController", "DaemonSet")
 LATER = api.SECOND
 #: Label of nodes, and annotation of pods, with models of GPUs in Alibaba's cluster of 2023.
 MODEL = f"{ALIBABA}card-model"
+_STORAGE = "ephemeral-storage"
+_GLOBAL = api.ServiceSpec(task=api.TaskSpec(container=api.ContainerSpec(image="workload")), global_=api.GlobalService())
 
 
 class Workload(NamedTuple):
@@ -59,6 +73,8 @@ class Workload(NamedTuple):
     #: One of the pods.
     pod: Pod
     pods: list[Pod]
+    #: Whether they come from a manifest, and do not exist yet.
+    is_declared: bool = False
 
     @property
     def belongs_to_nodes(self) -> bool:
@@ -66,47 +82,76 @@ class Workload(NamedTuple):
         return self.pod.owner.kind in ("DaemonSet", "Node")
 
 
-def read_kubernetes(path: Path) -> Trace:
-    """Read the nodes and pods of a file, or of all JSON and YAML files in a folder.
+def read_kubernetes(path: Path, options: Mapping[str, str] | None = None) -> Trace:
+    """Read the objects of a file, or of all JSON and YAML files in a folder. `options`: the settings after `?`.
 
     Raises:
         NotFound: The file does not exist.
-        InvalidSpec: A document or an object is invalid.
+        InvalidSpec: A document, an object or a setting is invalid, or the files need to be rendered first.
     """
-    report = SkippedRows()
-    return _to_trace(read_objects(read_documents(path), path, report), str(path), report)
+    report, options = SkippedRows(), options or {}
+    default_spread = parse_switch(options.get("default-spread", "true"))
+    if not isinstance(default_spread, bool):
+        raise api.InvalidSpec(f"{path}: default-spread is {default_spread!r}, wanted: true or false")
+    documents = (pair for file in list_files(path) for pair in read_documents(file))
+    objects = read_objects(documents, path, report, options.get("namespace", "default"))
+    trace = _to_trace(objects, str(path), report, default_spread=default_spread)
+    if not len(trace) and not trace.machines and (notes := trace.about.get("notes")):
+        why = "; ".join(note.removeprefix(f"{path}: ") for note in notes)
+        raise api.InvalidSpec(f"{path}: no node and no pod, wanted: a kind such as Deployment, Pod or Node; {why}")
+    return trace
 
 
-def to_trace(documents: Iterable[Mapping[str, Any]], name: str) -> Trace:
+def to_trace(documents: Iterable[Mapping[str, Any]], name: str, *, default_spread: bool = True) -> Trace:
     """Return the trace of objects, or lists of objects, in memory. `name` stands for their file. Raises InvalidSpec."""
     report, path = SkippedRows(), Path(name)
-    return _to_trace(read_objects(((path, document) for document in documents), path, report), name, report)
+    objects = read_objects(((path, document) for document in documents), path, report)
+    return _to_trace(objects, name, report, default_spread=default_spread)
 
 
-def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows) -> Trace:
-    pods = _select_pods(objects.pods, report)
+def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, default_spread: bool) -> Trace:
+    controllers = ControllerTable(objects.controllers)
+    declaring = controllers.list_without_pods(objects.pods)
+    present = _select_pods(objects.pods, report)
+    pods = present + _select_pods(list_declared_pods(declaring, objects, file, report), report)
     known = ClusterKnowledge(namespaces=objects.namespaces or None, replica_labels=_selected_replica_labels(pods))
     _note_unmodelled(pods, objects, known, report)
-    number, _ = factorize(workload_key(pod, known) for pod in pods)
-    workloads = [Workload(pods[place], []) for place in np.unique(number, return_index=True)[1]]
+    # Single pods of a manifest keep their names, by which their usage is found.
+    number, _ = factorize(
+        (workload_key(pod, known), pod.owner.name or pod.metadata.name if place >= len(present) else "")
+        for place, pod in enumerate(pods)
+    )
+    firsts = np.unique(number, return_index=True)[1].tolist()
+    workloads = [Workload(pods[place], [], is_declared=place >= len(present)) for place in firsts]
     for kind, pod in zip(number.tolist(), pods, strict=True):
         workloads[kind].pods.append(pod)
-    inventory = _Inventory(objects.nodes, workloads, known)
+    inventory = _Inventory(objects.nodes, workloads, known, controllers, default_spread=default_spread)
     kinds = deduplicate_names(inventory.task_kind(workload, report) for workload in workloads)
-    running = {
-        kind.name: Counter(pod.spec.node_name for pod in workload.pods if pod.spec.node_name)
-        for kind, workload in zip(kinds, workloads, strict=True)
-    }
-    at = np.array([0 if workload.belongs_to_nodes else LATER for workload in workloads], np.int64)[number]
+    about: dict[str, Any] = {"format": "kubernetes", "file": file}
+    if present:
+        about["running"] = {
+            kind.name: Counter(pod.spec.node_name for pod in workload.pods if pod.spec.node_name)
+            for kind, workload in zip(kinds, workloads, strict=True)
+        }
+    if declaring:
+        about[STACK_SERVICES] = {
+            kind.name: ""
+            for kind, workload in zip(kinds, workloads, strict=True)
+            if workload.is_declared and workload.pod.owner.kind != "Job"
+        }
+    is_first = [workload.belongs_to_nodes and not workload.is_declared for workload in workloads]
+    at = np.where(np.array(is_first, np.bool_), 0, LATER)[number]
+    # The replicas of a manifest are one batch, as those of a stack are.
+    batch = np.append(np.arange(len(present)), len(present) + number[len(present) :])
     return build_trace(
         "kubernetes",
         kinds,
         at - at.min(initial=LATER),
         number,
         np.full(len(pods), ENDLESS, np.int64),
-        np.arange(len(pods)),
+        batch,
         machines=[inventory.machine(node) for node in objects.nodes],
-        about={"format": "kubernetes", "file": file, "running": running, **report.about()},
+        about={**about, **report.about()},
     )
 
 
@@ -162,8 +207,16 @@ def _selected_replica_labels(pods: Sequence[Pod]) -> tuple[str, ...]:
 class _Inventory:
     """Converts the nodes and workloads of one cluster. What cannot matter for any of them is left out of the trace."""
 
-    def __init__(self, nodes: Sequence[KubernetesNode], workloads: Sequence[Workload], known: ClusterKnowledge) -> None:
-        self._nodes, self._known = nodes, known
+    def __init__(
+        self,
+        nodes: Sequence[KubernetesNode],
+        workloads: Sequence[Workload],
+        known: ClusterKnowledge,
+        controllers: ControllerTable,
+        *,
+        default_spread: bool,
+    ) -> None:
+        self._nodes, self._known, self._owners, self._default_spread = nodes, known, controllers, default_spread
         pods = [workload.pod for workload in workloads]
         #: {resource of Kubernetes: generic kind}
         self._kinds = _generic_kinds(nodes, pods)
@@ -207,7 +260,14 @@ class _Inventory:
         if self._images.isdisjoint(labels.get(IMAGES, "").split(",")):
             labels.pop(IMAGES, None)
         constraints = self._model_constraints(pod)
-        if pod.owner.kind == "DaemonSet":
+        if _STORAGE not in self._kinds and _STORAGE in requested_names(pod.spec):
+            report.note(f"requests of {_STORAGE} are left out, since the nodes come from elsewhere")
+        if self._default_spread and rules.controller:
+            labels.setdefault(DEFAULT_SPREAD, "true")
+        is_global = pod.owner.kind == "DaemonSet" and workload.is_declared
+        if is_global:
+            rules = declared_daemon_rules(rules, pod)
+        elif pod.owner.kind == "DaemonSet":
             own = set(map(daemon_node, workload.pods))
             rules = pinned_rules(rules, [node.metadata.name for node in self._nodes if node.metadata.name not in own])
         elif pod.owner.kind == "Node":
@@ -215,19 +275,21 @@ class _Inventory:
         if workload.belongs_to_nodes:
             labels[NODE_BOUND] = "true"
         labels[POD_LABEL] = to_label(rules)
-        if not self._needs_rules(rules):
+        if not (is_global or DEFAULT_SPREAD in labels or self._needs_rules(rules)):
             del labels[POD_LABEL]
             if labels and pod.owner.kind not in REPLICATED:
                 # The tasks become a service. Kubernetes would not spread them.
                 labels[SPREAD] = "none"
-        return TaskKind(
+        kind = TaskKind(
             name=spec.annotations.name,
             resources=reservations(spec.task),
             constraints=constraints,
             max_replicas=int(pod.owner.kind == "DaemonSet"),
             labels=labels,
             service=pod.owner.kind in REPLICATED,
+            rules=_GLOBAL if is_global else None,
         )
+        return with_move_rules(kind, pod, spec.task, self._owners)
 
     def _needs_rules(self, rules: PodRules) -> bool:
         has_own = (
@@ -245,14 +307,16 @@ class _Inventory:
 
 
 def _generic_kinds(nodes: Sequence[KubernetesNode], pods: Sequence[Pod]) -> dict[str, str]:
-    """Return {resource of Kubernetes: generic kind} for devices, and for all else that pods request.
+    """Return {resource of Kubernetes: generic kind} for devices and huge pages, and for all else that pods request.
 
     A kind has no prefix if that leaves it unique.
     """
-    names = {name for node in nodes for name in node.status.allocatable if "/" in name}
+    names = {name for node in nodes for name in node.status.allocatable if "/" in name or name.startswith("hugepages-")}
     names |= {name for pod in pods for name in requested_names(pod.spec)}
     names |= {f"{ALIBABA}count" for pod in pods if f"{ALIBABA}count" in pod.metadata.annotations}
     names -= {"cpu", "memory", "pods", f"{ALIBABA}milli"}
+    if not nodes:
+        names.discard(_STORAGE)  # Each real node has it, but the machines of another source do not.
     short = {name: "gpu" if is_gpu(name) else to_kind(name.rpartition("/")[2]) for name in sorted(names)}
     uses = Counter((*short.values(), "pods"))
     return {name: kind if uses[kind] == 1 else to_kind(name) for name, kind in short.items()}
@@ -260,8 +324,9 @@ def _generic_kinds(nodes: Sequence[KubernetesNode], pods: Sequence[Pod]) -> dict
 
 READERS = {
     "kubernetes": TraceReader(
-        "Nodes and pods of Kubernetes",
-        lambda path, *_: read_kubernetes(path),
+        "Nodes and pods of Kubernetes, or manifests",
+        lambda path, settings, _: read_kubernetes(path, settings.options),
         file=is_kubernetes,
+        options=("namespace", "default-spread"),
     )
 }

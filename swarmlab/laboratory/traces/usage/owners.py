@@ -101,7 +101,13 @@ def find_owners(
                     by_prefix.setdefault("-".join(words[:cut]), {}).setdefault(series, SeriesOwner(service, replica))
                     break
     if trace.about.get("format") == "kubernetes":
-        return by_prefix.get("", {}) | found  # Pods have no prefix but their namespace.
+        found = by_prefix.get("", {}) | found  # Pods have no prefix but their namespace.
+        if STACK_SERVICES not in trace.about:
+            return found
+        # Manifests may have been applied to any namespace.
+        namespaces = {_normalize(series.namespace) for series in names}
+        in_namespaces = {prefix: owners for prefix, owners in by_prefix.items() if prefix in namespaces}
+        return _choose_prefix(in_namespaces, found, "?namespace=NAME to the manifests") | found
     if any(_normalize(one.service) not in short and _has_name(name, one) for name, one in found.items()):
         return found  # The stack has its own name there, so all other prefixes are those of other stacks.
     found = by_prefix.pop("", {}) | found
@@ -129,7 +135,9 @@ def _short_names(trace: Trace, services: Mapping[str, object]) -> dict[str, str]
 
 
 def _choose_prefix(
-    by_prefix: Mapping[str, Mapping[SeriesName, SeriesOwner]], found: Mapping[SeriesName, SeriesOwner]
+    by_prefix: Mapping[str, Mapping[SeriesName, SeriesOwner]],
+    found: Mapping[SeriesName, SeriesOwner],
+    remedy: str = "?name=STACK to the stack file",
 ) -> dict[SeriesName, SeriesOwner]:
     """Return the owners under the prefix that has most of the services which are not found yet."""
     taken = {owner.service for owner in found.values()}
@@ -142,6 +150,6 @@ def _choose_prefix(
         one, other = (next(iter(owners)).name for owners in (best, others[0]))
         raise api.InvalidSpec(
             f"the usage of {one} and of {other} fits the workload equally well, wanted: one stack; "
-            "add ?name=STACK to the stack file, or ?skip=COLUMN:PATTERN to the usage"
+            f"add {remedy}, or ?skip=COLUMN:PATTERN to the usage"
         )
     return {series: owner for series, owner in best.items() if owner.service not in taken}

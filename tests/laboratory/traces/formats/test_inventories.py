@@ -73,10 +73,9 @@ def test_pods_become_services_and_tasks(tmp_path: Path) -> None:
         a_pod("alone"),
     )
     assert numbers(trace) == {"web": 3, "alone-x": 1}
-    assert trace.kinds == (
-        TaskKind(name="web", resources=Resources(5 * 10**8, GIB), service=True),
-        TaskKind(name="alone-x", resources=Resources(5 * 10**8, GIB)),
-    )
+    web, alone = trace.kinds
+    assert (web.resources, web.service, web.constraints) == (Resources(5 * 10**8, GIB), True, ())
+    assert alone == TaskKind(name="alone-x", resources=Resources(5 * 10**8, GIB))
     assert [(machine.name, machine.resources, machine.labels["zone"]) for machine in trace.machines] == [
         ("n1", Resources(3_920_000_000, 16 * GIB), "a")
     ]
@@ -347,7 +346,7 @@ def test_an_object_in_several_files_counts_once(uids: bool, tmp_path: Path) -> N
     assert [machine.name for machine in trace.machines] == ["n1", "n2"]
     assert numbers(trace) == {"web": 2, "other_web-2": 1}
     assert trace.about["notes"][:2] == [
-        f"{tmp_path}: only nodes, pods and namespaces are read, not 1 ConfigMap",
+        f"{tmp_path}: other kinds are passed over: 1 ConfigMap",
         f"{tmp_path}: objects left out that are there more than once: 10",
     ]
 

@@ -1,0 +1,37 @@
+"""Keeps the DaemonSets of manifests from the machines that their selectors and tolerations exclude.
+
+The orchestrator of a global service reads only constraints. So such machines get a label, and the service a constraint.
+"""
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.formats.kubernetes.rules import pod_rules
+from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.trace import Trace, TraceMachine, is_global
+from swarmlab.scheduling.facts.constraint import NODE_LABELS
+from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
+
+
+def with_daemon_nodes(trace: Trace) -> Trace:
+    """Return the trace in which each DaemonSet has tasks only on its own nodes."""
+    daemons = {place: pod_rules(kind.labels) for place, kind in enumerate(trace.kinds) if is_global(kind)}
+    if not any(daemons.values()):
+        return trace
+    kinds, machines = list(trace.kinds), list(trace.machines)
+    traits = TraitColumns([_to_node(machine) for machine in machines])
+    for place, rules in daemons.items():
+        excluded = np.flatnonzero(~traits.allowed(rules.nodes).allowed).tolist() if rules else []
+        if not excluded:
+            continue
+        label = f"daemonset.{kinds[place].name}"
+        kinds[place] = replace(kinds[place], constraints=(f"{NODE_LABELS}{label} != excluded",))
+        for at in excluded:
+            machines[at] = replace(machines[at], labels={**machines[at].labels, label: "excluded"})
+    return replace(trace, kinds=tuple(kinds), machines=tuple(machines))
+
+
+def _to_node(machine: TraceMachine) -> api.Node:
+    spec = api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels}))
+    return api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
