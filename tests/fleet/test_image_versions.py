@@ -128,4 +128,10 @@ def test_an_unchanged_stack_of_0_5_0_keeps_its_tasks(hosts, tmp_path):
             cluster.cli("plan", "deploy", str(stack))
         assert cluster.cli(*deploy) == "Updated service s_web"
         assert read_versions(cluster, "s_web", 2) == {"3"}
-    check_unchanged(cluster.tasks("s_web"))
+    last = cluster.tasks("s_web")
+    with pytest.raises(RuntimeError, match="nothing was changed: no digest for"):
+        cluster.cli(*deploy)
+    with pytest.raises(RuntimeError, match="service s_web was not changed: no digest for"):
+        cluster.docker("stack", "deploy", "-c", str(stack), "s")
+    assert cluster.cli(*deploy, "--resolve-image", "changed") == "Unchanged service s_web"
+    assert cluster.tasks("s_web") == last

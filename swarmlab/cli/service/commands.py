@@ -75,7 +75,7 @@ async def update(options: argparse.Namespace) -> None:
         if options.image is None:
             spec = with_pull_policy(spec, service.spec)
         elif not options.no_resolve_image:
-            spec = await with_digest(client, spec)
+            spec = await with_digest(client, spec, service.spec)
         await update_spec(client, service, spec)
         await warn(client, spec)
         print(service.id)

@@ -11,7 +11,10 @@ from swarmlab.api.validation import check_image
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
 from swarmlab.formats.compose.docker_form import IMAGE_LABEL, docker_form, keep_equal_parts
+from swarmlab.formats.notation.errors import CommandError
 
+#: {request: its image with the digest, or why there is none}
+DigestAnswers = Mapping[images.DigestRequest, str | Exception]
 #: Pull policies that request the newest image of a tag, or the node's own.
 _BY_TAG = ("always", "never")
 
@@ -21,15 +24,64 @@ def image_in(spec: api.ServiceSpec) -> str:
     return spec.task.container.image if spec.task.container is not None else ""
 
 
-async def with_digest(client: Client, spec: api.ServiceSpec) -> api.ServiceSpec:
-    """Return `spec` with the present digest of its image, unless the tag stays."""
-    return spec if images.is_pinned(image_in(spec)) else (await _resolve_images(client, [spec]))[0]
+async def with_digest(client: Client, spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> api.ServiceSpec:
+    """Return `spec` with the present digest of its image, unless the tag stays.
+
+    Raises:
+        CommandError: The service's `old` spec has a digest, and none is found now.
+    """
+    if images.is_pinned(image_in(spec)):
+        return spec
+    if old is None or not _has_digest(old):
+        return _with_answer(spec, await _request_digests(client, [spec], ()))
+    answers = await _request_digests(client, [spec], [spec])
+    _check_answers([spec], answers, "--no-resolve-image uses the tag")
+    return _with_answer(spec, answers)
+
+
+async def require_digests(
+    client: Client, wanted: Sequence[api.ServiceSpec], present: Mapping[str, api.Service], resolve: str | None
+) -> DigestAnswers:
+    """Request the digests for those services of a stack file that have one already. Arguments: `to_deployed_specs`.
+
+    Raises:
+        CommandError: One is not found.
+    """
+    wanted = [spec for spec in wanted if (old := present.get(spec.annotations.name)) and _has_digest(old.spec)]
+    _, unresolved = _merge_specs(wanted, present, resolve)
+    answers = await _request_digests(client, unresolved, unresolved)
+    remedy = (
+        "'stack deploy --resolve-image changed' keeps the digests of unchanged tags, "
+        "and '--resolve-image never' also uses new tags without one"
+    )
+    _check_answers(unresolved, answers, remedy)
+    return answers
 
 
 async def to_deployed_specs(
-    client: Client, wanted: Sequence[api.ServiceSpec], present: Mapping[str, api.Service], resolve: str | None
+    client: Client,
+    wanted: Sequence[api.ServiceSpec],
+    present: Mapping[str, api.Service],
+    resolve: str | None,
+    required: DigestAnswers | None = None,
 ) -> list[api.ServiceSpec]:
-    """Return the specs to store for those of a stack file. `resolve` is the value of --resolve-image."""
+    """Return the specs to store for those of a stack file. Raises as `require_digests`.
+
+    `resolve` is the value of --resolve-image. `required` is the result of `require_digests`, if that was called before.
+    """
+    if required is None:
+        required = await require_digests(client, wanted, present, resolve)
+    specs, unresolved = _merge_specs(wanted, present, resolve)
+    others = [spec for spec in unresolved if _to_request(spec) not in required]
+    answers = {**required, **await _request_digests(client, others, ())}
+    specs |= {spec.annotations.name: _with_answer(spec, answers) for spec in unresolved}
+    return list(specs.values())
+
+
+def _merge_specs(
+    wanted: Sequence[api.ServiceSpec], present: Mapping[str, api.Service], resolve: str | None
+) -> tuple[dict[str, api.ServiceSpec], list[api.ServiceSpec]]:
+    """Return {name: wanted spec with the equal parts of the present one}, and those whose images are to be resolved."""
     specs, unresolved = {}, []
     for spec in wanted:
         name, image = spec.annotations.name, image_in(spec)
@@ -41,8 +93,7 @@ async def to_deployed_specs(
             specs[name] = _with_image(new, images.without_digest(image_in(new)))
         elif resolve != "never" and (old is None or _needs_digest(new, old, resolve)):
             unresolved.append(new)
-    specs |= {spec.annotations.name: spec for spec in await _resolve_images(client, unresolved)}
-    return list(specs.values())
+    return specs, unresolved
 
 
 def with_pull_policy(spec: api.ServiceSpec, old: api.ServiceSpec) -> api.ServiceSpec:
@@ -69,39 +120,56 @@ def _needs_digest(new: api.ServiceSpec, old: api.ServiceSpec, resolve: str | Non
     return resolve != "changed" and (images.is_pinned(stored.image) or has_changed)
 
 
-async def _resolve_images(client: Client, specs: Sequence[api.ServiceSpec]) -> Sequence[api.ServiceSpec]:
-    """Return the specs with the present digests of their tags. If one cannot be found, its spec stays as it is."""
-    requests = [_to_request(spec) for spec in specs]
-    distinct = list(dict.fromkeys(filter(None, requests)))
-    # The nodes of a local cluster share their images, so it can save the wait for Docker Hub.
-    if distinct and (await client.status()).workers:
-        distinct = [each for each in distinct if images.registry_of(each.image) != images.DOCKER_HUB]
-    if not distinct or not (engines := _count_engines(await client.list_nodes())):
-        return specs
+async def _request_digests(
+    client: Client, specs: Sequence[api.ServiceSpec], required: Sequence[api.ServiceSpec]
+) -> DigestAnswers:
+    """Request the present digests of the specs' tags. Those of the `required` specs get more time."""
+    requests = list(dict.fromkeys(filter(None, map(_to_request, specs))))
+    # The nodes of a local cluster share their images, so it saves the wait for Docker Hub, unless a digest would stay.
+    if requests and (await client.status()).workers:
+        pinned = [_to_request(spec) for spec in specs if _has_digest(spec)]
+        requests = [each for each in requests if each in pinned or images.registry_of(each.image) != images.DOCKER_HUB]
+    if not requests or not (engines := _count_engines(await client.list_nodes())):
+        return {}
     from swarmlab.own_cluster.docker_api.digests import request_digests  # slow to import
 
-    found = await request_digests(distinct, is_only_engine=engines == 1)
-    resolved = []
-    for spec, request in zip(specs, requests, strict=True):
-        answer = found.get(request) if request else None
-        if isinstance(answer, Exception):
-            image = image_in(spec)
-            effect = "keeps its earlier one" if images.is_pinned(image) else "uses the tag, so versions may differ"
-            missing = f"no digest for {images.without_digest(image)}"
-            print_line(f"Warning: {missing}; service {spec.annotations.name} {effect}: {answer}", error=True)
-        is_new = isinstance(answer, str) and answer != images.familiar_image(image_in(spec))
-        resolved.append(_with_image(spec, str(answer)) if is_new else spec)
-    return resolved
+    return await request_digests(requests, [_to_request(spec) for spec in required], is_only_engine=engines == 1)
+
+
+def _check_answers(specs: Sequence[api.ServiceSpec], answers: DigestAnswers, remedy: str) -> None:
+    """Raise `CommandError` if the request for one of the specs has failed."""
+    failures = []
+    for spec in specs:
+        if isinstance(answer := _find_answer(spec, answers), Exception):
+            tag = images.without_digest(image_in(spec))
+            failures.append(f"no digest for {tag} of service {spec.annotations.name}: {answer}")
+    if failures:
+        raise CommandError(f"nothing was changed: {'; '.join(failures)}; {remedy}")
+
+
+def _with_answer(spec: api.ServiceSpec, answers: DigestAnswers) -> api.ServiceSpec:
+    """Return the spec with the digest that was found. Without one, it stays as it is."""
+    answer, image = _find_answer(spec, answers), image_in(spec)
+    if isinstance(answer, Exception):
+        effect = f"service {spec.annotations.name} uses the tag, so versions may differ"
+        print_line(f"Warning: no digest for {image}; {effect}: {answer}", error=True)
+    return _with_image(spec, answer) if isinstance(answer, str) and answer != images.familiar_image(image) else spec
+
+
+def _find_answer(spec: api.ServiceSpec, answers: DigestAnswers) -> str | Exception | None:
+    request = _to_request(spec)
+    return answers.get(request) if request is not None else None
+
+
+def _has_digest(spec: api.ServiceSpec) -> bool:
+    return "@" in image_in(spec)
 
 
 def _to_request(spec: api.ServiceSpec) -> images.DigestRequest | None:
     """Return the request for the digest of the spec's tag; None if its pull policy needs the tag."""
-    container = spec.task.container
-    if (
-        container is None
-        or not container.image
-        or (_pull_label(spec) or os.environ.get(images.PULL_VARIABLE)) in _BY_TAG
-    ):
+    container, policy = spec.task.container, _pull_label(spec) or os.environ.get(images.PULL_VARIABLE)
+    # A digest that a service has in spite of the policy `always` has to follow the tag, since no node does.
+    if container is None or not container.image or policy == "never" or (policy == "always" and not _has_digest(spec)):
         return None
     try:
         check_image("image", container.image)

@@ -18,7 +18,7 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.service.commands import replicas, wait_for_service, warn, with_files
-from swarmlab.cli.service.image_digests import image_in, to_deployed_specs
+from swarmlab.cli.service.image_digests import image_in, require_digests, to_deployed_specs
 from swarmlab.cli.service.ls import show_services
 from swarmlab.cli.service.ps import show_tasks
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
@@ -63,14 +63,15 @@ async def deploy_stack(
         print_line(f"Created network {api.name_of(network)}")
         return network.id
 
+    present = {api.name_of(service): service for service in await client.list_services()}
+    digests = await require_digests(client, [request.spec for request in stack.services], present, resolve)
     stack = await connect_services(client, stack, create)
     await _make_files(client, "secret", stack.secrets)
     await _make_files(client, "config", stack.configs)
-    present = {api.name_of(service): service for service in await client.list_services()}
     ids = []
     unchanged = []
     specs = [await with_files(client, request) for request in stack.services]
-    for spec in await to_deployed_specs(client, specs, present, resolve):
+    for spec in await to_deployed_specs(client, specs, present, resolve, digests):
         name = spec.annotations.name
         service_id, changed = await _make_service(client, stack.name, spec, present.get(name))
         ids.append(service_id)

@@ -36,8 +36,6 @@ _PIECE = 1 << 16
 FOUND_SECONDS = 1.0
 #: Time for the Engine to answer before the last known version counts. Each docker command begins with this request.
 NEGOTIATION_SECONDS = 5.0
-#: Timeout of a registry. `docker service create` waits for it, also if the Engine has no network.
-REGISTRY_SECONDS = 3.0
 
 
 class _FoundEngine(NamedTuple):

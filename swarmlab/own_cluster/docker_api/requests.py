@@ -30,6 +30,8 @@ class DockerRequest(NamedTuple):
     http: web.Request
     #: The Docker Engine of this node.
     engine: NodeEngine
+    #: {image: error} if the last request for a digest on this connection has failed, and no service has followed yet.
+    digest_failures: dict[str, str]
     #: Value of X-Registry-Auth; empty without one.
     registry_auth: str = ""
 

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from typing import Any, Self
+from weakref import WeakKeyDictionary
 
 import msgspec
 from aiohttp import web
@@ -16,13 +17,8 @@ from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
 from swarmlab.formats.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.own_cluster.docker_api import containers, local_networks, system, tables
 from swarmlab.own_cluster.docker_api.answers import DockerError, to_response
-from swarmlab.own_cluster.docker_api.engine import (
-    API_VERSION,
-    MIN_API_VERSION,
-    REGISTRY_SECONDS,
-    VERSION_PREFIX,
-    NodeEngine,
-)
+from swarmlab.own_cluster.docker_api.distribution import inspect_distribution
+from swarmlab.own_cluster.docker_api.engine import API_VERSION, MIN_API_VERSION, VERSION_PREFIX, NodeEngine
 from swarmlab.own_cluster.docker_api.errors import to_answer
 from swarmlab.own_cluster.docker_api.events import EventStreams
 from swarmlab.own_cluster.docker_api.logs import service_logs, task_logs
@@ -61,6 +57,7 @@ class DockerServer:
         self._engine = NodeEngine()
         self._stack = AsyncExitStack()
         self._events = EventStreams(client, self._engine)
+        self._digest_failures: WeakKeyDictionary[asyncio.Transport, dict[str, str]] = WeakKeyDictionary()
         handlers: HandlerTable = {
             ("GET", "/_ping"): _ping,
             ("HEAD", "/_ping"): _ping,
@@ -71,7 +68,7 @@ class DockerServer:
             ("GET", "/events"): self._events.send,
             ("GET", "/services/{id}/logs"): service_logs,
             ("GET", "/tasks/{id}/logs"): task_logs,
-            ("GET", "/distribution/{name:.+}/json"): _find_digest,
+            ("GET", "/distribution/{name:.+}/json"): inspect_distribution,
         }
         self._routes = web.UrlDispatcher()
         for (method, path), handler in handlers.items():
@@ -137,7 +134,10 @@ class DockerServer:
         for name, value in request.query.items():
             query.setdefault(name, value)
         registry_auth = request.headers.get("X-Registry-Auth", "")
-        return DockerRequest(request.method, found, query, body, version, request, self._engine, registry_auth)
+        failures = self._digest_failures.setdefault(request.transport, {}) if request.transport is not None else {}
+        return DockerRequest(
+            request.method, found, query, body, version, request, self._engine, failures, registry_auth
+        )
 
 
 async def _ping(_: Client, request: DockerRequest) -> web.StreamResponse:
@@ -145,16 +145,6 @@ async def _ping(_: Client, request: DockerRequest) -> web.StreamResponse:
     await request.engine.negotiate()
     headers = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache"}
     return web.Response(text="OK", headers=headers)
-
-
-async def _find_digest(_: Client, request: DockerRequest) -> web.StreamResponse:
-    """Let the Engine find the digest of an image, for a short time: the docker command can do without."""
-    try:
-        async with asyncio.timeout(REGISTRY_SECONDS):
-            return await request.engine.forward(request.http, request.version)
-    except TimeoutError:
-        image = request.parameters["name"]
-        raise DockerError(503, f"no registry has answered for {image} within {REGISTRY_SECONDS:g} s") from None
 
 
 def _split_version(path: str) -> tuple[tuple[int, int], str]:

@@ -13,6 +13,7 @@ from swarmlab.edges.grpc.client import Client
 from swarmlab.formats.docker_json import parse_service_spec, service_to_json
 from swarmlab.own_cluster.docker_api import queries
 from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
+from swarmlab.own_cluster.docker_api.distribution import require_digest
 from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
 
 _FILTERS = frozenset({"id", "name", "label", "mode", "runtime"})
@@ -49,6 +50,7 @@ async def inspect_service(client: Client, request: DockerRequest) -> DockerAnswe
 async def create_service(client: Client, request: DockerRequest) -> DockerAnswer:
     """Create a service, and return its id and warnings. A service without a name gets a random one."""
     spec, unknown = parse_service_spec(queries.body(request))
+    require_digest(request, spec, None)
     if not spec.annotations.name:
         name = random_service_name(random.SystemRandom())
         spec = replace(spec, annotations=replace(spec.annotations, name=name))
@@ -74,6 +76,7 @@ async def update_service(client: Client, request: DockerRequest) -> DockerAnswer
         await client.update_service(service.id, version, rollback=True)
         return DockerAnswer(value={"Warnings": None})
     spec, unknown = parse_service_spec(queries.body(request))
+    require_digest(request, spec, service.spec)
     stored = service.previous_spec if source == "previous-spec" else service.spec
     spec = await _with_network_ids(client, spec, service.spec)
     spec = _with_credentials(spec, request.registry_auth or _credentials(stored))

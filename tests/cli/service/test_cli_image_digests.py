@@ -128,13 +128,39 @@ def test_the_tag_stays_with_a_warning(ground, engine, monkeypatch, exists, diges
 
 def test_a_stack_follows_its_tag_as_the_flag_says(deploy, engine):
     assert deploy() == f"{TAG}@{ONE}"
-    engine.digest = ""
-    assert deploy() == f"{TAG}@{ONE}"
     engine.digest = TWO
     assert deploy("--resolve-image changed") == deploy("--resolve-image never") == f"{TAG}@{ONE}"
     assert deploy() == f"{TAG}@{TWO}"
     assert deploy("--resolve-image changed", image=f"{TAG}2") == f"{TAG}2@{TWO}"
     assert deploy(image=f"{TAG}@{ONE}") == f"{TAG}@{ONE}"
+
+
+@pytest.mark.parametrize(
+    ("line", "way_out", "code"),
+    [
+        ("stack deploy -c FILE s", "--resolve-image changed", Exit.ERROR),
+        ("plan deploy FILE", "--resolve-image never", Exit.UNPLANNED),
+        (f"service update s_web --image {TAG}", "--no-resolve-image", Exit.ERROR),
+    ],
+)
+def test_without_a_new_digest_nothing_changes(ground, deploy, engine, monkeypatch, tmp_path, line, way_out, code):
+    monkeypatch.setattr(digests, "REQUIRED_SECONDS", 0.01)
+    deploy()
+    before, engine.digest = ground.view, ""
+    (file := tmp_path / "s.yml").write_text(f"""
+        services:
+          api: {{image: '{TAG}@{ONE}', networks: [back], secrets: [key], configs: [page]}}
+          web: {{image: '{TAG}', environment: [A=1]}}
+        networks: {{back: {{}}}}
+        secrets: {{key: {{file: s.yml}}}}
+        configs: {{page: {{file: s.yml}}}}
+    """)
+    first, second, *words = line.replace("FILE", str(file)).split()
+    done = ground.cli(first, second, *words)
+    assert (done.code, done.out, ground.view is before) == (code, "", True)
+    assert f"no digest for {TAG} of service s_web: connection refused" in done.err
+    assert way_out in done.err
+    assert ground.cli(first, second, *way_out.split(), *words).code == 0
 
 
 def test_a_first_digest_waits_for_new_containers(deploy):

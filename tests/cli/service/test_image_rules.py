@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.api import images
 from swarmlab.cli.service.image_digests import image_in, to_deployed_specs, with_digest, with_pull_policy
 from swarmlab.formats.compose.docker_form import IMAGE_LABEL, docker_form
+from swarmlab.formats.notation.errors import CommandError
 from swarmlab.own_cluster.docker_api import digests
 from swarmlab.own_cluster.docker_api.answers import DockerError
 from swarmlab.testing import a_node
@@ -47,6 +48,7 @@ class FakeEngine:
 
     def __init__(self):
         self.local, self.answer, self.requests = {"RepoDigests": [OLD]}, {"Descriptor": {"digest": NEW}}, []
+        self.refusals = []
 
     async def __aenter__(self):
         return self
@@ -60,6 +62,8 @@ class FakeEngine:
     async def request(self, method, path, version, registry_auth=""):
         if not path.startswith("/images/"):
             self.requests.append((path.removeprefix("/distribution/").removesuffix("/json"), registry_auth))
+            if self.refusals:
+                raise self.refusals.pop(0)
             return self.answer
         if isinstance(self.local, Exception):
             raise self.local
@@ -168,12 +172,39 @@ async def test_only_an_image_built_on_the_only_engine_needs_no_digest(
     assert capsys.readouterr().err.rpartition(": ")[2].strip() == warning
 
 
+async def deploy_again(spec, client=None):
+    """Return the image after a deployment of a service that has a digest."""
+    old = docker_form(spec)
+    old = replace(old, task=replace(old.task, container=replace(old.task.container, image=f"{image_in(old)}@{OLD}")))
+    [found] = await to_deployed_specs(client or FakeClient(), [spec], {"web": api.Service(spec=old)}, None)
+    return image_in(found)
+
+
 @pytest.mark.parametrize("answer", [{}, {"Descriptor": {"digest": ""}}])
-async def test_an_answer_without_a_digest_keeps_the_earlier_one(engine, capsys, answer):
-    engine.answer, present = answer, {"web": api.Service(spec=pin(docker_form(a_spec())))}
-    [found] = await to_deployed_specs(FakeClient(), [a_spec()], present, None)
-    assert image_in(found) == f"{TAG}@{OLD}"
-    assert f"no digest for {TAG}; service web keeps its earlier one" in capsys.readouterr().err
+async def test_an_answer_without_a_digest_fails_a_service_that_has_one(engine, monkeypatch, answer):
+    monkeypatch.setattr(digests, "REQUIRED_SECONDS", 0.01)
+    engine.answer = answer
+    with pytest.raises(CommandError, match=f"no digest for {TAG} of service web: the answer of the Engine has no"):
+        await deploy_again(a_spec())
+
+
+async def test_a_service_with_a_digest_outwaits_a_slow_registry_and_its_refusals(engine, monkeypatch):
+    monkeypatch.setattr(digests, "REGISTRY_SECONDS", 0)
+    monkeypatch.setattr(digests, "RETRY_SECONDS", 0.001)
+    engine.refusals = [DockerError(429, "too many requests"), DockerError(500, "connection refused")]
+    assert (await deploy_again(a_spec()), len(engine.requests)) == (f"{TAG}@{NEW}", 3)
+
+
+@pytest.mark.parametrize("status", [401, 403, 404])
+async def test_a_final_refusal_is_not_repeated(engine, status):
+    engine.refusals = [DockerError(status, "no such tag")]
+    with pytest.raises(CommandError, match=f"no digest for {TAG}x of service web: no such tag; --no-resolve-image"):
+        await with_digest(FakeClient(), a_spec(f"{TAG}x"), pin(a_spec()))
+
+
+async def test_a_digest_follows_its_tag_also_where_none_would_be_added():
+    assert await deploy_again(a_spec(pull="always")) == f"{TAG}@{NEW}"
+    assert await deploy_again(a_spec("nginx:1"), FakeClient(is_local=True)) == f"nginx:1@{NEW}"
 
 
 @pytest.mark.parametrize(

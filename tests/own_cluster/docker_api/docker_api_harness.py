@@ -37,7 +37,7 @@ class DockerApi:
                 try:
                     answer = await handler(
                         self.served.client,
-                        DockerRequest(method, parameters, given, body, self.version, http=None, engine=None),
+                        DockerRequest(method, parameters, given, body, self.version, None, None, digest_failures={}),
                     )
                 except (api.SwarmlabError, DockerError) as error:
                     return to_answer(error)
