@@ -29,6 +29,8 @@ PROCESS_ENGINE = "process "
 ENDED_WITH_ENGINE, ENDED_WITH_NODE = "task: ended with its Docker Engine", "the task ended when its node stopped"
 #: Engine label of a node that simulates its tasks although nobody asked for it: the reason and the remedy.
 SIMULATED_LABEL = "swarmlab.simulated"
+#: Engine label of a node whose disk is full or fails: the error.
+DISK_LABEL = "swarmlab.disk-error"
 
 
 class EngineDescription(Value, frozen=True):

@@ -9,10 +9,12 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
+from swarmlab.api.nodes import DISK_LABEL
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.node.policy_warnings import REMEDY, describe_difference
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
+from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
 from swarmlab.control_plane.manager.controlapi.warnings import find_wrong_socket
 from swarmlab.control_plane.manager.policy import find_differences
 from swarmlab.scheduling.allocator.carriers import (
@@ -124,7 +126,14 @@ def _nodes(facts: ClusterFacts) -> CheckResult:
     engineless = [api.name_of(node) for node in facts.nodes if node.status.message == NO_ENGINE]
     if engineless:
         remedies.append(f"on {some_names(engineless)}, {NO_ENGINE}: run 'systemctl restart docker' there")
-    if len(stopped) + len(engineless) < len(down):
+    full = [
+        api.name_of(node) for node in facts.nodes if DISK_LABEL in engine_labels(node) and api.name_of(node) in down
+    ]
+    if full:
+        remedies.append(
+            f"the disk of {some_names(full)} was full or failed: free some space, and start the node process"
+        )
+    if set(down) - {*stopped, *engineless, *full}:
         program = "Docker" if facts.is_attached else "the node process"
         remedies.append(f"check that {program} runs there and can connect to port 2377 of a manager")
     remedies.append("'swarmlab node rm NODE' removes a node that will not return")
@@ -431,13 +440,19 @@ def _ports(facts: ClusterFacts) -> CheckResult:
 
 
 def _state(facts: ClusterFacts) -> CheckResult:
+    remedy = "free some space there, for example with 'docker image prune --all'; its tasks go on meanwhile"
+    found = [
+        problem(f"node {api.name_of(node)} cannot store its state: {error}", remedy, severe=True)
+        for node in facts.nodes
+        if (error := engine_labels(node).get(DISK_LABEL))
+    ]
     free = facts.disk_free
     if free is None:
-        return []
+        return found
     text = f"{api.format_bytes(free >> 20 << 20)} free at {facts.state_dir}"
-    if free >= LOW_DISK:
-        return text
-    return [problem(text, "free some space: a manager with a full disk stops leading", severe=free < NO_DISK)]
+    if free < LOW_DISK:
+        found.append(problem(text, "free some space: a manager with a full disk stops leading", severe=free < NO_DISK))
+    return found or text
 
 
 def _metrics(facts: ClusterFacts) -> CheckResult:

@@ -133,7 +133,8 @@ async def _request_digests(
         return {}
     from swarmlab.own_cluster.docker_api.digests import request_digests  # slow to import
 
-    return await request_digests(requests, [_to_request(spec) for spec in required], is_only_engine=engines == 1)
+    required_requests = set(filter(None, map(_to_request, required)))
+    return await request_digests(requests, required_requests, is_only_engine=engines == 1)
 
 
 def _check_answers(specs: Sequence[api.ServiceSpec], answers: DigestAnswers, remedy: str) -> None:

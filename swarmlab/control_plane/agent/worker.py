@@ -87,7 +87,7 @@ class Worker:
     def replace(self, changes: Sequence[api.AssignmentChange], now: api.Instant) -> list[Effect]:
         self._secrets, self._configs = {}, {}
         effects = self._apply_dependencies(changes)
-        tasks = {task.id: task for _, task in _tasks(changes)}
+        tasks = {task.id: task for _, task in assigned_tasks(changes)}
         for task_id, machine in self._machines.items():
             machine.held = False
             if task_id not in tasks:
@@ -100,7 +100,7 @@ class Worker:
         """Apply `changes` to the assignments: secrets, then configs, then tasks."""
         effects = self._apply_dependencies(changes)
         touched = set()
-        for action, task in _tasks(changes):
+        for action, task in assigned_tasks(changes):
             if action is api.AssignmentAction.UPDATE:
                 self._assign(task)
             else:
@@ -240,7 +240,8 @@ def _precedes(other: TaskMachine, task: api.Task) -> bool:
     return is_removed and not find_written_sources(task.spec).isdisjoint(find_written_sources(other.task.spec))
 
 
-def _tasks(changes: Sequence[api.AssignmentChange]) -> list[tuple[api.AssignmentAction, api.Task]]:
+def assigned_tasks(changes: Sequence[api.AssignmentChange]) -> list[tuple[api.AssignmentAction, api.Task]]:
+    """Return the tasks among `changes`, each with its action."""
     return [
         (change.action, change.assignment.task)
         for change in changes

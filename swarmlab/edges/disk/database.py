@@ -25,11 +25,14 @@ def translate_errors(path: Path) -> Iterator[None]:
         raise api.StateError(f"{path} is damaged: {error}") from error
 
 
-def open_database(path: Path, application: int, schema: int, tables: Sequence[str]) -> sqlite3.Connection:
+def open_database(
+    path: Path, application: int, schema: int, tables: Sequence[str], *, is_exclusive: bool = False
+) -> sqlite3.Connection:
     """Open the file, or create it with `tables`. Return a connection in autocommit mode.
 
     Each commit is durable when it returns. `application` and `schema` are numbers in the file: the program and kind
-    that it belongs to, and the version of its tables.
+    that it belongs to, and the version of its tables. An exclusive connection keeps all others out, and needs no free
+    space to read.
 
     Raises:
         StateError: The file belongs to another program, has a later schema, is damaged, or cannot be used.
@@ -43,6 +46,8 @@ def open_database(path: Path, application: int, schema: int, tables: Sequence[st
         connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=1)
     try:
         with translate_errors(path):
+            if is_exclusive:
+                connection.execute("PRAGMA locking_mode = EXCLUSIVE")
             _prepare(connection, path, application, schema, tables)
     except BaseException:
         connection.close()

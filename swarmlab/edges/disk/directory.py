@@ -1,5 +1,6 @@
 """Directories for state, atomic replacement of files, and the lock that keeps a second process out."""
 
+import errno
 import fcntl
 import os
 from pathlib import Path
@@ -77,6 +78,16 @@ def check_space(directory: Path, size: int) -> None:
         raise api.StateError(f"{directory} takes no {size >> 20} MiB: {error.strerror}") from error
 
 
+def _write_pid(file: int) -> None:
+    """Write the pid of this process. It serves only a message, so a full disk may leave the file empty."""
+    os.ftruncate(file, 0)
+    try:
+        os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+
+
 class DirectoryLock:
     """A lock file that one process holds, until the end of the context. The kernel releases it with the process.
 
@@ -91,8 +102,7 @@ class DirectoryLock:
             raise api.StateError(f"{path.parent} cannot be written: {error.strerror}") from error
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            os.ftruncate(self._file, 0)
-            os.pwrite(self._file, f"{os.getpid()}\n".encode(), 0)
+            _write_pid(self._file)
         except BlockingIOError:
             holder = os.pread(self._file, 32, 0).decode(errors="replace").strip() or "unknown"
             os.close(self._file)

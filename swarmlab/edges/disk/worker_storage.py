@@ -1,7 +1,9 @@
 """The records of a worker's tasks, in memory and on the disk."""
 
+import logging
+import sqlite3
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,6 +14,8 @@ from swarmlab.control_plane.agent.exec import Persist, TaskRecord
 from swarmlab.edges.disk.database import open_database, transaction, translate_errors
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads
+
+_log = logging.getLogger(__name__)
 
 #: "swrk" in ASCII.
 _APPLICATION = 0x7377726B
@@ -33,6 +37,9 @@ class WorkerStorage:
     failure loses no accepted task, but may lose the latest statuses: they are written without waiting for the disk,
     since the runtime can report them again.
 
+    After a failed write, the changes stay in memory until a later one succeeds. Meanwhile, the empty file
+    `PATH.complete` is named `PATH.incomplete`, which needs no free space and warns the next process.
+
     Raises:
         StateError: The file is in use, not writable, damaged, or of a later version. From `write`: the disk is full, or
             fails.
@@ -44,9 +51,15 @@ class WorkerStorage:
         make_directory(path.parent)
         with ExitStack() as stack:
             stack.enter_context(DirectoryLock(path.with_name(f"{path.name}.lock")))
-            self._connection = stack.enter_context(closing(open_database(path, _APPLICATION, _SCHEMA, _TABLES)))
+            self._connection = stack.enter_context(closing(_open(path)))
             self._records = self._load()
             self._files = stack.pop_all()
+        self._complete, self._incomplete = Path(f"{path}.complete"), Path(f"{path}.incomplete")
+        #: Whether the last process could not store all changes. So tasks may run that have no record, or an old one.
+        self.is_outdated = self._is_marked = self._incomplete.exists()
+        if not self._is_marked:
+            with suppress(OSError):  # `_set_mark` reports that the file is missing.
+                self._complete.touch(0o600)
         #: Tasks as last written, so that a new status does not write its task again.
         self._written = {task_id: record.task for task_id, record in self._records.items()}
         #: Records that are not on the disk yet; None: to delete.
@@ -83,15 +96,30 @@ class WorkerStorage:
 
         Waits for the disk, once, if one of the tasks is new or changed.
         """
-        records, self._unwritten = self._unwritten, {}
-        if records:
-            self._store(records)
+        if self._unwritten:
+            try:
+                self._store(self._unwritten)
+            except api.StateError:
+                self._set_mark(is_marked=True)
+                raise
+            self._unwritten = {}
+        self._set_mark(is_marked=self.is_outdated)
 
     def close(self) -> None:
         try:
             self.write()
         finally:
             self._files.close()
+
+    def _set_mark(self, *, is_marked: bool) -> None:
+        if is_marked == self._is_marked:
+            return
+        self._is_marked = is_marked
+        old, new = (self._complete, self._incomplete) if is_marked else (self._incomplete, self._complete)
+        try:
+            old.replace(new)
+        except OSError as error:
+            _log.warning("records_not_marked file=%s error=%s", new, error.strerror)
 
     def _store(self, records: Mapping[api.TaskId, TaskRecord | None]) -> None:
         new_tasks: dict[api.TaskId, api.Task] = {}
@@ -136,3 +164,13 @@ class WorkerStorage:
                 raise api.StateError(f"{self._path} is damaged: task {task_id}: {error}") from error
             records[task.id] = TaskRecord(task, status)
         return records
+
+
+def _open(path: Path) -> sqlite3.Connection:
+    try:
+        return open_database(path, _APPLICATION, _SCHEMA, _TABLES)
+    except api.StateError as error:
+        if getattr(error.__cause__, "sqlite_errorcode", 0) & 0xFF not in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
+            raise
+    # The disk has no room for the file that connections share.
+    return open_database(path, _APPLICATION, _SCHEMA, _TABLES, is_exclusive=True)

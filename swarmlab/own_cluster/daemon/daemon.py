@@ -18,7 +18,7 @@ from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.network_address import Address, parse_address
-from swarmlab.edges.restart_heartbeats import start_heartbeats
+from swarmlab.edges.restart_heartbeats import hand_over_heartbeats
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
@@ -226,10 +226,14 @@ class Daemon(StackedContext):
             await self.member.kill()
 
     def prepare_restart(self) -> None:
-        """Before an orderly stop, start the process that keeps the node's containers from being replaced."""
+        """Before an orderly stop, begin the heartbeats that keep the node's containers from being replaced.
+
+        The exit of the context waits until another process sends them.
+        """
         worker = self.member.worker if self.member is not None and self.executor.name == "docker" else None
         if worker is not None and (node := worker.to_stopped_node()) is not None:
-            start_heartbeats(node, self.directory.worker / "restart.log")
+            heartbeats = hand_over_heartbeats(node, self.directory.worker / "restart.log")
+            self.context.group.create_task(heartbeats, name="restart")
 
     # Requests
 
@@ -313,10 +317,11 @@ class Daemon(StackedContext):
         if member is None:
             return status
         leader = member.manager.replica.leader if member.manager is not None else None
+        problem = self.lifecycle.describe_problem(member.session_error, member.silence)
         return replace(
             status,
             role=member.security.identity.role,
-            error=status.error or self.lifecycle.describe_problem(member.session_error, member.silence),
+            error=status.error or problem or (member.worker.disk_error if member.worker is not None else ""),
             leader_addr=leader.addr if leader is not None else "",
             managers=tuple(peer.addr for peer in member.managers),
             certificate_expiry=member.security.credentials.validity()[1],

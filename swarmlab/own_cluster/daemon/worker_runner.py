@@ -13,15 +13,18 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE
+from swarmlab.api.nodes import DISK_LABEL
 from swarmlab.control_plane.agent.exec import (
     Configure,
     Described,
     EngineChanged,
     Execute,
+    Interrupt,
     LeaveRequested,
     Persist,
     TaskRecord,
 )
+from swarmlab.control_plane.agent.worker import assigned_tasks
 from swarmlab.control_plane.node import Ports, WorkerConfig, WorkerNode, WorkerPorts
 from swarmlab.edges.disk import WorkerStorage
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
@@ -31,6 +34,7 @@ from swarmlab.edges.restart_heartbeats import StoppedNode
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.framework.component import Event
+from swarmlab.own_cluster.daemon.disk_writes import DiskWrites
 from swarmlab.own_cluster.daemon.executors import ExecutorFactory, RuntimeContext
 from swarmlab.own_cluster.daemon.process_context import ProcessContext
 from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
@@ -64,6 +68,9 @@ class WorkerRunner(StackedContext):
 
     An async context. On entry, it adopts the tasks of the last run, and the agent opens its session. On exit, runtime
     and disk are closed, and tasks continue if their runtime outlives this process.
+
+    With a full disk, it goes on from memory. If it restarts then, its records are outdated. So it touches no task
+    before a manager has sent its assignments.
 
     Args:
         membership: Identity and managers of the node.
@@ -114,12 +121,17 @@ class WorkerRunner(StackedContext):
         self._remotes = Remotes(
             random.SystemRandom(),
             (api.WeightedPeer(peer, WEIGHT) for peer in membership.remotes),
-            membership.keep,
+            lambda peers: self._writes.run("managers", partial(membership.keep, peers)),
             membership.more_remotes,
         )
         guard = context.failure_signal.guard
         self._records = WorkerStorage(folder / "tasks.db")
-        self._write_soon = guard(self._records.write)
+        self._writes = DiskWrites(folder, self._on_disk_changed)
+        self._write_soon = guard(self._write_records)
+        #: Calls of the runtime that wait for the adoption of tasks; None: they need not wait.
+        self._deferred: list[Callable[[], None]] | None = [] if self._records.is_outdated else None
+        #: The tasks of the first complete assignment, if the adoption waits for them.
+        self._assigned: asyncio.Future[list[api.TaskId]] = asyncio.get_running_loop().create_future()
         self._runtime = kind.create(
             RuntimeContext(
                 facts,
@@ -170,6 +182,9 @@ class WorkerRunner(StackedContext):
         if self._overlays is not None:
             stack.enter_context(self._overlays.serving(self._dispatcher_client.change_attachment))
         await asyncio.shield(started)  # `_run` sets it, also if this start was cancelled.
+        if self._deferred is not None:
+            adopting = self._context.group.create_task(self._adopt_assigned(), name="adoption")
+            stack.push_async_callback(cancel_and_wait, adopting)
         if self._sampler is not None:
             stack.push_async_callback(
                 cancel_and_wait, self._context.group.create_task(self._sampler.run(), name="usage")
@@ -197,14 +212,22 @@ class WorkerRunner(StackedContext):
         return f"no manager answers this node since {answered:%Y-%m-%dT%H:%M:%SZ}"
 
     @property
+    def disk_error(self) -> str:
+        """Why its disk takes no data; empty if it does."""
+        return self._writes.error
+
+    @property
     def silence(self) -> api.Duration:
         """Time since the last answer of a manager, or since the start."""
         return api.between(self._answered_at or self._started_at, self._context.clock())
 
     def to_stopped_node(self) -> StoppedNode | None:
-        """Return what the heartbeats of a restart need; None if there is no task to keep, or no other manager."""
+        """Return what the heartbeats of a restart need; None without a task to keep, an Engine or another manager."""
         managers = tuple(peer.addr for peer in self.managers if peer.node_id != self._facts.node_id)
-        if not managers or all(api.is_dead(record.status.state) for record in self.task_records()):
+        may_have_tasks = self._records.is_outdated or not all(
+            api.is_dead(record.status.state) for record in self.task_records()
+        )
+        if not (managers and may_have_tasks and self._has_engine):
             return None
         return StoppedNode(self._security.credentials, managers, self._session_id)
 
@@ -242,7 +265,8 @@ class WorkerRunner(StackedContext):
         try:
             async with self._runtime:
                 records = self.task_records()
-                await self._runtime.adopt([record.task.id for record in records])
+                if self._deferred is None:
+                    await self._runtime.adopt([record.task.id for record in records])
                 for record in records:
                     self._release_files(record)
                 self._agent.start(records)
@@ -256,7 +280,20 @@ class WorkerRunner(StackedContext):
         finally:
             self._freeze()
             self._has_left.set()
-            self._records.close()
+            try:
+                self._records.close()
+            except api.StateError as error:
+                self._context.record("agent", "records-not-stored", {"node": self._facts.node_id, "error": str(error)})
+
+    async def _adopt_assigned(self) -> None:
+        """Adopt the tasks that have a record or an assignment. Then pass on the operations that have waited."""
+        assigned = await self._assigned
+        await self._runtime.adopt({*assigned, *(record.task.id for record in self.task_records())})
+        deferred, self._deferred = self._deferred or [], None
+        self._records.is_outdated = False
+        self._write_records()
+        for call in deferred:
+            self._call_runtime(call)
 
     async def _close(self, running: "asyncio.Task[None]", started: "asyncio.Future[None]") -> None:
         self._freeze()
@@ -292,7 +329,7 @@ class WorkerRunner(StackedContext):
             ),
             WorkerPorts(
                 execute=self._execute,
-                interrupt=self._runtime.interrupt,
+                interrupt=self._interrupt,
                 describe=self._runtime.describe,
                 configure=self._configure,
                 persist=self._persist,
@@ -301,18 +338,38 @@ class WorkerRunner(StackedContext):
         )
 
     def _send(self, _: str, message: Any, call: int) -> None:
-        self._records.write()
+        self._write_records()
+        if isinstance(message, api.HeartbeatRequest | api.SessionRequest):
+            self._writes.retry()
         if self._sampler is not None and isinstance(message, api.HeartbeatRequest):
             message = replace(message, usage=self._sampler.pop_report())
         if not self._is_silent:
             self._dispatcher_client.send(message, call)
 
     def _execute(self, effect: Execute) -> None:
-        self._records.write()
-        self._runtime.execute(effect)
+        self._write_records()
+        self._call_runtime(partial(self._runtime.execute, effect))
+
+    def _interrupt(self, effect: Interrupt) -> None:
+        self._call_runtime(partial(self._runtime.interrupt, effect))
+
+    def _call_runtime(self, call: Callable[[], None]) -> None:
+        if self._deferred is not None:
+            self._deferred.append(call)
+        elif not self._is_frozen:
+            call()
+
+    def _write_records(self) -> None:
+        self._writes.run("records", self._records.write)
+
+    def _on_disk_changed(self) -> None:
+        """Record the state of the disk, and report it after the agent's current step."""
+        fields = {"node": self._facts.node_id, **({"error": self.disk_error} if self.disk_error else {})}
+        self._context.record("agent", "disk-failed" if self.disk_error else "disk-recovered", fields)
+        asyncio.get_running_loop().call_soon(self._context.failure_signal.guard(self.update_labels), {})
 
     def _configure(self, effect: Configure) -> None:
-        self._on_configure(effect)
+        self._writes.run("settings", partial(self._on_configure, effect))
         if self._overlays is not None and effect.node is not None:
             self._overlays.set_address(effect.node.status.addr)
         self._runtime.configure(effect)
@@ -327,7 +384,7 @@ class WorkerRunner(StackedContext):
             self._runtime.remove_files(record.task.id)
 
     def _retire(self) -> None:
-        self._records.write()
+        self._write_records()
         self._has_left.set()
 
     def _on_event(self, event: Event) -> None:
@@ -350,6 +407,7 @@ class WorkerRunner(StackedContext):
     def _complete_description(self, description: api.NodeDescription) -> api.NodeDescription:
         engine = description.engine or api.EngineDescription()
         plugins = (*(one for one in engine.plugins if one != api.RAFT_PLUGIN), api.RAFT_PLUGIN)
+        labels = {**self._labels, **({DISK_LABEL: self.disk_error} if self.disk_error else {})}
         network = self._network
         if self._overlays is not None:
             plugins += tuple(api.PluginDescription("Network", driver) for driver in self._overlays.drivers)
@@ -358,7 +416,7 @@ class WorkerRunner(StackedContext):
             description,
             engine=replace(
                 engine,
-                labels={**engine.labels, **self._labels} if self._labels else engine.labels,
+                labels={**engine.labels, **labels} if labels else engine.labels,
                 plugins=tuple(sorted(plugins, key=lambda one: (one.type, one.name))),
             ),
             tls_info=self._security.credentials.tls_info(),
@@ -372,6 +430,9 @@ class WorkerRunner(StackedContext):
             self._removed()
         if isinstance(message, api.SessionMessage):
             self._session_id = message.session_id
+        is_complete = isinstance(message, api.AssignmentsMessage) and message.type is api.AssignmentsType.COMPLETE
+        if is_complete and self._deferred is not None and not self._assigned.done():
+            self._assigned.set_result([task.id for _, task in assigned_tasks(message.changes)])
         if not isinstance(message, Exception):
             self._answered_at = self._context.clock()
         if not self._is_frozen:

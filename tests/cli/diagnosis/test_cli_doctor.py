@@ -20,7 +20,9 @@ from swarmlab.api import (
     ManagerStatus,
     Node,
     NodeClock,
+    NodeDescription,
     NodeState,
+    NodeStatus,
     NotLeader,
     PluginDescription,
     PluginInfo,
@@ -190,6 +192,19 @@ async def test_a_slow_gateway_is_no_fault_of_the_engine(tmp_path: Path, monkeypa
 def test_each_problem_needs_a_remedy() -> None:
     with pytest.raises(AssertionError, match="disk: full"):
         Finding(check="disk", level=Level.ERROR, text="full")
+
+
+@pytest.mark.parametrize("state", [NodeState.READY, NodeState.DOWN])
+def test_the_full_disk_of_a_node_is_named_and_its_port_is_not_blamed(state) -> None:
+    engine = EngineDescription(labels={"swarmlab.disk-error": "the disk of /state is full"})
+    node = Node(description=NodeDescription(hostname="w1", engine=engine), status=NodeStatus(state=state))
+    found = {one.check: one for one in run_checks(ClusterFacts(now=NOW, nodes=(node,), disk_free=1 << 40))}
+    assert (found["disk"].level, found["disk"].text) == (
+        Level.ERROR,
+        "node w1 cannot store its state: the disk of /state is full",
+    )
+    assert "2377" not in found["nodes"].remedy
+    assert ("the disk of w1" in found["nodes"].remedy) == (state is NodeState.DOWN)
 
 
 def test_two_managers_are_a_warning() -> None:

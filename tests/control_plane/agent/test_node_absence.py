@@ -88,3 +88,13 @@ def test_the_heartbeats_of_a_restart_keep_a_node_from_going_down(harness, has_ne
         assert status_after(harness, 16.5) == ("DOWN", NO_ENGINE)
     else:
         assert status_after(harness, 2.5) == ("DOWN", "heartbeat failure")
+
+
+def test_a_restart_counts_although_the_node_has_not_received_its_session_of_a_new_leader(harness):
+    harness.lead()
+    assert status_after(harness, 10) == ("READY", "")
+    harness.workers["n1"].kill(processes=False)
+    for _ in range(45):
+        harness.run(1)
+        send_restart_heartbeat(harness)
+    assert status_after(harness, 1) == ("DISCONNECTED", RESTARTING)

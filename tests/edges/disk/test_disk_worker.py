@@ -2,6 +2,7 @@
 
 import random
 import stat
+from contextlib import closing
 
 import pytest
 from call_queue import edit
@@ -101,6 +102,7 @@ def test_of_many_records_all_are_written_or_none(path):
     with pytest.raises(StateError, match="full"):
         write(state, {"t1": None, "t2": (DB, ACCEPTED), "t3": (Task(id="t3"), ACCEPTED)})
     assert stored(state) == ((WEB, ACCEPTED),)
+    edit(path, "DROP TRIGGER odd")
     state.close()
 
 
@@ -157,21 +159,42 @@ def test_a_damaged_or_foreign_file_is_refused(path, statement, words):
         loaded(path)
 
 
-def test_a_full_disk_is_reported(path):
+def limit_pages(state, pages=1):
+    """The limit is at least the present size."""
+    state._connection.execute(f"PRAGMA max_page_count = {pages}")
+
+
+LARGE = Task(id="t9", spec=TaskSpec(container=ContainerSpec(image="x" * 50_000)))
+
+
+def test_what_a_full_disk_refuses_is_stored_later(path):
     state = WorkerStorage(path)
     put(state, DB, ACCEPTED)
-    (pages,) = state._connection.execute("PRAGMA page_count").fetchone()
-    state._connection.execute(f"PRAGMA max_page_count = {pages}")
-    large = Task(id="t9", spec=TaskSpec(container=ContainerSpec(image="x" * 50_000)))
-    with pytest.raises(StateError, match=r"tasks.db cannot be used: database or disk is full"):
-        put(state, large, ACCEPTED)
+    limit_pages(state)
+    for task in (LARGE, DB):
+        with pytest.raises(StateError, match=r"tasks.db cannot be used: database or disk is full"):
+            put(state, task, RUNNING)
     assert stored(state) == ((DB, ACCEPTED),)
-    # The next status is still written, and the task does not count as written.
-    put(state, DB, RUNNING)
-    with pytest.raises(StateError):
-        put(state, large, ACCEPTED)
+    limit_pages(state, 1000)
     state.close()
-    assert loaded(path) == ((DB, RUNNING),)
+    assert loaded(path) == ((DB, RUNNING), (LARGE, RUNNING))
+    with closing(WorkerStorage(path)) as state:
+        assert not state.is_outdated
+
+
+def test_records_stay_outdated_until_their_owner_has_completed_them(path):
+    state = WorkerStorage(path)
+    limit_pages(state)
+    state.put(Persist(LARGE.id, TaskRecord(LARGE, RUNNING)))
+    with pytest.raises(StateError):
+        state.close()
+    for stays_outdated in (True, False):
+        with closing(WorkerStorage(path)) as state:
+            put(state, DB, RUNNING)
+            assert state.is_outdated
+            state.is_outdated = stays_outdated
+    with closing(WorkerStorage(path)) as state:
+        assert not state.is_outdated
 
 
 WRITER = """

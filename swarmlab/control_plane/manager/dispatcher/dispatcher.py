@@ -309,9 +309,12 @@ class Dispatcher:
     def _on_heartbeat(
         self, sender: api.NodeId, request: api.HeartbeatRequest, now: api.Instant
     ) -> api.HeartbeatResponse:
-        """Process a heartbeat. That of a restarting node needs no connection, and counts until its next session."""
+        """Process a heartbeat. That of a restarting node counts unless the node is connected with another session.
+
+        The id alone does not decide: a node that stops during a change of leader may not have received its last one.
+        """
         session = self._sessions.get(sender)
-        if session is None or not (request.is_restarting and session.id in ("", request.session_id)):
+        if session is None or not request.is_restarting or (session.call and session.id != request.session_id):
             session = self._session(sender, request.session_id)
         if request.lacks_engine and session.absence != NO_ENGINE:
             self._extend_deadline(session, max(session.heartbeat_deadline, api.after(now, ENGINE_GRACE)))
