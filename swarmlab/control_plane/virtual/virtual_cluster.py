@@ -213,6 +213,8 @@ class VirtualCluster(VirtualManager):
         self._open_tasks: dict[api.TaskId, None] = {}
         #: Time of the last commit that changed a task.
         self.last_change = state.now
+        #: Time by which the next commit lies in the past.
+        self._age = api.Duration(0)
         has_pods = is_kubernetes(state.snapshot.cluster())
         super().__init__(
             [
@@ -222,7 +224,9 @@ class VirtualCluster(VirtualManager):
             ],
             on_record,
             state.now,
-            lambda clock, on_commit: Store(ImmediateProposer(), clock, state.snapshot, on_commit, history=0),
+            lambda clock, on_commit: Store(
+                ImmediateProposer(), lambda: api.after(clock(), -self._age), state.snapshot, on_commit, history=0
+            ),
         )
         for task in state.snapshot.tasks():
             self._check_task(task)
@@ -264,6 +268,14 @@ class VirtualCluster(VirtualManager):
     def commit(self, changes: api.Changes) -> None:
         """Commit changes, as a client does. Raises the store's error if it rejects them."""
         self.store.commit(changes)
+
+    def commit_past(self, changes: api.Changes, age: api.Duration) -> None:
+        """Commit changes whose new objects are so old."""
+        self._age = age
+        try:
+            self.store.commit(changes)
+        finally:
+            self._age = api.Duration(0)
 
     def add_images(self, live: Iterable[api.Task]) -> None:
         """Take over the facts of images that live tasks report, also for own tasks that have started before."""
@@ -402,10 +414,11 @@ class VirtualCluster(VirtualManager):
             for task in tasks
             if (state := next_state(task)) is not None
             # A stop needs no boot. Until one, the task would hold the room for which the machine is to be woken.
-            if self._is_connected(task.node_id) or (state > _RUNNING and task.node_id in asleep)
+            if self.is_connected(task.node_id) or (state > _RUNNING and task.node_id in asleep)
         )
 
-    def _is_connected(self, node_id: api.NodeId) -> bool:
+    def is_connected(self, node_id: api.NodeId) -> bool:
+        """Return whether a machine is on, and the managers have not lost it."""
         has_power = node_id not in self._powered_off and node_id not in self._sleeping
         return has_power and not node_is_lost(self.view.node(node_id))
 
@@ -418,7 +431,7 @@ class VirtualCluster(VirtualManager):
     def _end_task(self, name: api.TaskId, end: TaskEnd) -> None:
         """End a task by itself, if it still runs."""
         task = self.view.task(name)
-        if task is not None and task.status.state == _RUNNING and self._is_connected(task.node_id):
+        if task is not None and task.status.state == _RUNNING and self.is_connected(task.node_id):
             self._report([(task, end.state)], end.err)
 
     def _report(self, updates: Iterable[tuple[api.Task, api.TaskState]], error: str = "") -> None:
@@ -441,6 +454,7 @@ class VirtualCluster(VirtualManager):
             self._observations.pop(0)[1]()
 
     def _on_commit(self, event: Committed) -> None:
+        self._age = api.Duration(0)  # What the components answer happens now.
         self.run_observations()
         for subscriber in self._subscribers:
             subscriber(event)

@@ -79,6 +79,9 @@ def describe_setting(pairs: RunPairs) -> Iterator[str]:
     outages = [{run.has_outages for run in arm} for arm in zip(*pairs, strict=True)]
     if {False} in outages and True in outages[0] | outages[1]:
         yield f"machines fail only for the {'baseline' if True in outages[0] else 'candidate'}"
+    starts = [bool(run.reasons and run.reasons.has_start) for run in pairs[0]]
+    if starts[0] != starts[1]:
+        yield f"tasks begin on their present nodes only for the {'baseline' if starts[0] else 'candidate'}"
     share = sum(min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs) / len(pairs)
     if share > _MOST_REJECTED:
         yield f"this says little, since {100 * share:.3g} % of the tasks fit on no machine"

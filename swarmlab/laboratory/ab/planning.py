@@ -12,13 +12,13 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
-from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
+from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, Arm, CandidateLimits, Run, name_arms
 from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.sources import as_pool, is_recorded, open_machines, window_length
 from swarmlab.plugin import Catalog, Host, Strategy
-from swarmlab.plugin.hosting.hook_implementations import hooks_of, is_site_model
+from swarmlab.plugin.hosting.hook_implementations import is_site_model
 from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
 from swarmlab.plugin.hosting.registry import MOVER
 
@@ -41,8 +41,6 @@ _ONE_AT_A_TIME = (
 )
 SEEDS = 30
 MEAN_WAIT = "wait_seconds_mean"
-#: Hooks that change no placement, and no job.
-_NOT_PLACING = frozenset({"swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
 
 
 class ArmTraits(NamedTuple):
@@ -246,7 +244,7 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
 def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:
     """Return all that an arm has beside its moves and its measures."""
     sources = host.registry.sources.plugins
-    plugins = [sources.get(name, name) for name, one in host.hooks.plugins.items() if {*hooks_of(one)} - _NOT_PLACING]
+    plugins = [sources.get(name, name) for name in list_placing_plugins(host)]
     parameters = {key: value for key, value in arm.parameters.items() if not key.startswith(SETTING_PREFIX)}
     # `rebalance` places as `spread` does.
     strategy = "spread" if arm.strategy == MOVER else arm.strategy

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
 
@@ -30,7 +30,9 @@ from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.run_start import END_NOTE, START_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
+from swarmlab.plugin.hosting.registry import MOVER
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
@@ -173,6 +175,7 @@ class Trial:
         self.plan = plan
         self._versions = dict(versions or {})
         self._arms = {arm.name: arm for arm in plan.arms}
+        self._start = self._choose_start()
         self._runs = PairedRuns(self._arms, self._create_job, self._without_unused_rows)
         #: {arm: {seed: result}}
         self.results = self._runs.results
@@ -227,6 +230,15 @@ class Trial:
             return self.report()
         return report
 
+    def _choose_start(self) -> Literal["input", "events", "empty"]:
+        """Return `Run.start` for all arms. A candidate that only places tasks needs some to place."""
+        plan = self.plan
+        if not all(version.knows_start for version in self._versions.values()):
+            return "empty"
+        movers = {*plan.rebalancing_arms, *(arm.name for arm in plan.arms if arm.ref and _names_a_mover(arm))}
+        is_about_moves = movers - {plan.arms[0].name} or (movers and plan.placing_alike)
+        return "input" if is_about_moves else "events"
+
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
         if result.reasons is not None:
@@ -271,7 +283,7 @@ class Trial:
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
-        run = replace(run, reasons=True)
+        run = replace(run, reasons=True, start=self._start)
         if seed == self.plan.first_seed:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
@@ -345,9 +357,10 @@ class Trial:
         shared = of_input & {note for (_, note), arms in found.items() if len(arms) == len(self._arms)}
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
             found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
+        # A short report has only the first notes.
+        ordered = sorted(found.items(), key=lambda item: not item[0][1].startswith((START_NOTE, END_NOTE)))
         return tuple(
-            note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}"
-            for (seed, note), arms in found.items()
+            note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}" for (seed, note), arms in ordered
         )
 
     def outcomes(self, arm: str) -> dict[int, RunResult]:
@@ -357,6 +370,7 @@ class Trial:
     def _compare(self, baseline: Arm, candidate: Arm, candidates: int, replay: ReplayGap | None) -> Comparison:
         pairs = self._runs.pairs(baseline.name, candidate.name)
         runs, rules = list(pairs.values()), self.plan.rules
+        _require_places(runs)
         if runs:
             rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
         comparison = compare_arms(
@@ -442,6 +456,18 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
+
+
+def _names_a_mover(arm: Arm) -> bool:
+    """Return whether the flags show that an arm moves tasks. The code of another version cannot be loaded here."""
+    return bool(arm.rebalance) or arm.strategy == MOVER
+
+
+def _require_places(runs: RunPairs) -> None:
+    """Raise InvalidSpec if both arms leave the same large part of the workload without a node."""
+    texts = [run.reasons.placeless if run.reasons else "" for run in chain(*runs)]
+    if texts and all(texts) and all(old.metrics["unplaced"] == new.metrics["unplaced"] for old, new in runs):
+        raise api.InvalidSpec(f"no comparison on this input: {texts[0]}")
 
 
 def _read_aims(baseline: Arm, candidate: Arm, runs: RunPairs) -> tuple[ArmAims, ArmAims]:

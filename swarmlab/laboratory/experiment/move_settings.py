@@ -7,6 +7,10 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.hook_implementations import hooks_of
+
+#: Hooks that change no placement, and no job.
+_NOT_PLACING = frozenset({"swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
 
 
 def can_move(host: Host, settings: Mapping[str, str]) -> bool:
@@ -24,6 +28,11 @@ def can_move(host: Host, settings: Mapping[str, str]) -> bool:
     parsed = with_settings(RebalancerSettings(), settings)
     proposers = host.registry.find_proposers() if parsed.mode in (AUTO, TRIAL) else host.registry.proposers
     return bool(proposers) or parsed.make_room
+
+
+def list_placing_plugins(host: Host) -> list[str]:
+    """Return the names of the plugins that do more than move tasks, measure and observe."""
+    return [name for name, plugin in host.hooks.plugins.items() if {*hooks_of(plugin)} - _NOT_PLACING]
 
 
 def refuse_unused_settings(settings: Iterable[str], arm: str, workloads: Iterable[str]) -> None:

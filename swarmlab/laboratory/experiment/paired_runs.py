@@ -7,11 +7,18 @@ much less noise than two independent runs would.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.laboratory.experiment.backends import Backend, RunJob, reached_limit
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 
 R = TypeVar("R")
+
+
+def _with_common_start(job: RunJob) -> RunJob:
+    """Return the job with a start that does not depend on its strategy, so that all arms have the same."""
+    return job if job.run.start else replace(job, run=replace(job.run, start="events"))
 
 
 class PairedRuns(Generic[R]):
@@ -45,7 +52,7 @@ class PairedRuns(Generic[R]):
             InvalidSpec: A part of the input is lost or cannot be true, so that the runs answer another question.
         """
         jobs = [
-            self._create_job(arm, seed)
+            _with_common_start(self._create_job(arm, seed))
             for seed in seeds
             for arm, results in self.results.items()
             if arm not in self.ended and seed not in results

@@ -236,6 +236,10 @@ class RunMetrics:
         self._task_counter.add_placements(placements)
         self._task_counter.waiting, self._pool = pool.waiting, pool
 
+    def count_started(self, tasks: int) -> None:
+        """Count the tasks that run at the start as placed then, without a wait."""
+        self._task_counter.add_placements([(self._events.start, self._events.start)] * tasks)
+
     def count_restarts(self, tasks: int) -> None:
         """Count running tasks that were deleted to start again, which no commit shows."""
         self._task_counter.restarts += tasks

@@ -83,6 +83,9 @@ class Run(api.Value, frozen=True, kw_only=True):
     warmup: api.Duration = api.Duration(0)
     #: Virtual time at which the run ends; 0: at the end of the workload. Jobs alone end it with the last one.
     horizon: api.Duration = api.Duration(0)
+    #: When tasks begin on the nodes that the input names. "input": always; "events": if anything arrives or fails;
+    #: "empty": never. By default also if tasks can move, or if `spread` alone stands for the cluster as it is.
+    start: Literal["", "input", "events", "empty"] = ""
     #: Objective for the comparison of plans with optimal ones: "spread", "pack" or "load"; empty: no comparison.
     regret: str = ""
     limits: CandidateLimits = OWN_FILES
@@ -178,6 +181,10 @@ class RunReasons(api.Value, frozen=True):
     missing_load: str = ""
     #: Whether the workload has replicas of services, which alone can move.
     has_replicas: bool = True
+    #: A sentence if much of someone's own cluster has no node at the end; or empty.
+    placeless: str = ""
+    #: Whether tasks began on the nodes that the input names.
+    has_start: bool = False
 
 
 class JobClassResult(NamedTuple):

@@ -41,6 +41,7 @@ from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
 from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
+from swarmlab.laboratory.experiment.players.started_tasks import find_started
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
 from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, check_machines, needs_meter
@@ -48,6 +49,15 @@ from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.repacking import empty_view
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
+from swarmlab.laboratory.experiment.run_start import (
+    SETTLING,
+    describe_empty_start,
+    describe_end,
+    describe_placeless,
+    describe_start,
+    is_static,
+    keeps_nodes,
+)
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.laboratory.traces.cluster_fit import describe_missing_load, fit_to_machines
@@ -56,6 +66,7 @@ from swarmlab.laboratory.traces.job_shapes import shape_for_machines
 from swarmlab.laboratory.traces.log_beginning import earlier_period
 from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
+from swarmlab.laboratory.traces.start_nodes import redeploy
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     ONLY_FOR_QUEUES,
@@ -258,9 +269,13 @@ def simulate_trace(
         unmodelled = list_unmodelled(trace.machines)
     else:
         trace = shape_for_machines(trace)
-    trace = fit_to_machines(trace, report := SkippedRows())
+    keeps_tasks = keeps_nodes(run, trace, host)
+    trace = fit_to_machines(trace, report := SkippedRows(), keeps_tasks=keeps_tasks)
+    if trace.start and not keeps_tasks:
+        trace, notes = redeploy(trace), [*describe_empty_start(run, trace), *notes]
     input_notes = (*notes, *report_notes(report.about()))
     prepared = _prepare(run, trace, host, input_notes)
+    input_notes = (*prepared.start_notes, *input_notes)
     doubts = (*trace.about.get("doubts", ()), *report.about().get("doubts", ()), *prepared.doubts)
     trace, date = prepared.trace, trace.about.get("date")
     # The author of a trace in JSON may have put anything there.
@@ -294,6 +309,10 @@ def simulate_trace(
         standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
         notes = [*held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
+        if prepared.started and rebalancer and is_static(run, trace):
+            is_moving = rebalancer.term.executor.is_busy
+            notes.insert(0, describe_end(trace, prepared.started, cluster.view, is_moving=is_moving))
+        notes = [*prepared.start_notes, *notes]
         result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
@@ -304,7 +323,8 @@ def simulate_trace(
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
-            result = replace(result, reasons=reasons)
+            placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, int(prepared.rejected.sum()))
+            result = replace(result, reasons=replace(reasons, placeless=placeless, has_start=bool(prepared.started)))
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(
             result,
@@ -392,9 +412,16 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
         raise api.InvalidSpec(
             f"no task of {trace.name} arrives within the run of {run.horizon / 1e9:g} s, wanted: a longer one"
         )
-    rejected = find_rejected(trace, specs, arrives, nodes, host)
+    started, start_notes = find_started(trace, specs, nodes)
+    needs_node = arrives.copy()
+    needs_node[list(started)] = False
+    rejected = find_rejected(trace, specs, needs_node, nodes, host)
     fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
     end = _planned_end(run, fastest, rejected.mask)
+    if started:
+        start_notes = [describe_start(trace, started), *start_notes]
+        if not run.horizon and trace.span < 2 * api.SECOND and is_static(run, trace):
+            end = SETTLING
     _check_times(run, end)
     if elastic and elastic.is_size_ignored(rejected.mask | ~arrives):
         notes = [*notes, "No elastic job gets faster with a further task: does swarmlab_speed read job.size?"]
@@ -402,7 +429,9 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [note for note in notes if not (host.hooks.has_site_model and note.endswith(ONLY_FOR_QUEUES))]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host)]
-    return PreparedTrace(trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts)
+    return PreparedTrace(
+        trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes
+    )
 
 
 def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Duration:

@@ -1,10 +1,11 @@
 """Usage meter: plays the usage of a trace on the nodes that its tasks have, and measures overload exactly.
 
 The usage is a demand. A node that cannot serve all of it serves the same share to each task. A task that does not run
-is served nothing. The new task of a move loads its node, but has no demand of its own.
+is served nothing. The new task of a move loads its node, but has no demand of its own. Nor have the other containers
+of a node, which load it while it is up.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -19,7 +20,7 @@ from swarmlab.laboratory.experiment.measures import EXCESS
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
 from swarmlab.laboratory.experiment.runs import NodeOverload
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.trace import is_global
+from swarmlab.laboratory.traces.trace import NO_NODE, is_global
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
 from swarmlab.plugin import Floats
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
@@ -35,12 +36,13 @@ _NOWHERE = 0
 #: With rows at more instants than this, one pass over the rows is faster than one over all tasks for each instant.
 _FEW_INSTANTS = 8
 _NAMED_USERS = 3
+_OTHERS = "other containers"
 
 
 class _TaskLoad(NamedTuple):
     """The load of one task of the trace on one node."""
 
-    #: Index in the trace.
+    #: Index in the trace; after those of its tasks come the other containers of each node.
     number: int
     place: int
     #: As in the history; empty for the second task of a slot.
@@ -49,12 +51,31 @@ class _TaskLoad(NamedTuple):
 
 
 class UsageMeter:
-    """Measures a cluster that has no tasks yet, and gives its host the samples that workers would send."""
+    """Measures a cluster that has not begun to run, and gives its host the samples that workers would send.
 
-    def __init__(self, trace: Trace, cluster: VirtualCluster, player: TracePlayer, warmup: api.Duration) -> None:
+    `nodes` has the node of each machine of the trace.
+    """
+
+    def __init__(
+        self,
+        trace: Trace,
+        cluster: VirtualCluster,
+        player: TracePlayer,
+        warmup: api.Duration,
+        nodes: Sequence[api.NodeId],
+    ) -> None:
         assert trace.usage is not None, "only such a trace needs a meter"
         self._trace, self._usage, self._cluster, self._player = trace, trace.usage, cluster, player
-        self._warmup = warmup
+        self._warmup, self._nodes = warmup, nodes
+        others = trace.start.others if trace.start else ()
+        #: The curve and the kind of each `_TaskLoad.number`.
+        self._curves = np.append(trace.curve, np.array([curve for _, curve in others], np.int32))
+        self._kinds = np.append(trace.kind, np.full(len(others), len(trace.kinds)))
+        #: {node: the numbers of its other containers}, and those of these nodes whose load is not in the columns.
+        self._others: dict[api.NodeId, list[int]] = {}
+        for number, (machine, _) in enumerate(others, len(trace)):
+            self._others.setdefault(nodes[machine], []).append(number)
+        self._absent_nodes = dict.fromkeys(self._others)
         #: The highest one that `read_series` has seen after the warm-up.
         self.overload: NodeOverload | None = None
         #: Called after each sample.
@@ -64,9 +85,10 @@ class UsageMeter:
         self._accepts_tasks = np.zeros(len(self._places) + 1, np.bool_)
         for node in cluster.view.nodes():
             self._set_capacity(node)
-        self._reserved = np.array([(one.resources.nano_cpus, one.resources.memory_bytes) for one in trace.kinds]).T
+        sizes = [(one.resources.nano_cpus, one.resources.memory_bytes) for one in trace.kinds]
+        self._reserved = np.array([*sizes, (0, 0)]).T
         #: Present value of each curve. The last column is that of `NO_CURVE`.
-        self._values = np.full((2, max(trace.curve.max(), self._usage.curve.max(initial=0)) + 2), UNCHANGED, np.int64)
+        self._values = np.full((2, max(self._curves.max(), self._usage.curve.max(initial=0)) + 2), UNCHANGED, np.int64)
         #: The first row of the curves that is not applied yet, and the time until which all is measured.
         self._next_row = self._elapsed = 0
         #: The values and applied rows for `read_node_shares`. Observers run late, and must not affect the metrics.
@@ -88,6 +110,12 @@ class UsageMeter:
         self._history = cluster.host.usage_history = UsageHistory("workload", api.Duration(interval))
         cluster.is_metered, cluster.on_power_loss = True, self._on_power_loss
         cluster.subscribe(self._on_commit)
+        for owner in dict.fromkeys(task.service_id or task.id for task in cluster.view.tasks()):
+            self._update_loads(owner, cluster.view)
+        self._update_others()
+        if self._columns:  # What has run before the start has a sample at once.
+            self._advance()
+            self._sums[:2], self._sums[2] = self._compute_amounts(), 1
         self._sample()
 
     def read_metrics(self) -> dict[str, float]:
@@ -122,9 +150,10 @@ class UsageMeter:
         if shares.max() <= (self.overload.share if self.overload else 1):
             return
         if node := self._cluster.view.node(list(self._places)[place - 1]):
-            used = np.bincount(self._trace.kind[self._loads[0]], amounts[resource] * (self._loads[1] == place))
+            used = np.bincount(self._kinds[self._loads[0]], amounts[resource] * (self._loads[1] == place))
             largest = np.argsort(-used, kind="stable")[:_NAMED_USERS].tolist()
-            users = tuple(self._trace.kinds[kind].name for kind in largest if used[kind] >= used.max() / 10)
+            names = [*(kind.name for kind in self._trace.kinds), _OTHERS]
+            users = tuple(names[kind] for kind in largest if used[kind] >= used.max() / 10)
             self.overload = NodeOverload(float(shares.max()), api.node_name(node), ("CPU", "memory")[resource], users)
 
     def pop_cpu_seconds(self, node: api.NodeId) -> float:
@@ -160,7 +189,7 @@ class UsageMeter:
 
     def _integrate_rows(self, rows: slice, until: int) -> None:
         """Do what `_integrate` does between all of these rows. Each row changes only the nodes of its curve."""
-        usage, curves = self._usage, self._trace.curve[self._loads[0]]
+        usage, curves = self._usage, self._curves[self._loads[0]]
         order = np.flatnonzero(self._loads[1:].any(axis=0))
         order = order[np.argsort(curves[order], kind="stable")]
         first = curves[order].searchsorted(usage.curve[rows])
@@ -203,8 +232,8 @@ class UsageMeter:
     def _compute_amounts(self, curves: NDArray[np.int64] | None = None) -> Floats:
         """Return the present nano-CPUs and bytes of each column, or those for other values of the curves."""
         numbers = self._loads[0]
-        values = (self._values if curves is None else curves).take(self._trace.curve[numbers], axis=1)
-        reserved = self._reserved.take(self._trace.kind[numbers], axis=1)
+        values = (self._values if curves is None else curves).take(self._curves[numbers], axis=1)
+        reserved = self._reserved.take(self._kinds[numbers], axis=1)
         return np.asarray(np.where(values == UNCHANGED, reserved, values), np.float64)
 
     def _compute_rates(self, amounts: Floats) -> tuple[Floats, Floats]:
@@ -227,6 +256,7 @@ class UsageMeter:
         sums = self._sums[:, list(running.values())]
         self._history.add(self._cluster.events.now, list(running), np.round(sums[:2] / sums[2]))
         self._sums[:] = 0
+        self._update_others()
         self.on_sample()
         self._cluster.events.schedule_after(self._history.interval, self._sample)
 
@@ -243,11 +273,26 @@ class UsageMeter:
                 owners[new.id] = None
             elif type(new) is api.Node:
                 self._set_capacity(new)
+                if new.status.state is not api.NodeState.READY:
+                    self._remove_others(new.id)
         for owner in owners:
             self._update_loads(owner, event.view)
+        self._update_others()
+
+    def _update_others(self) -> None:
+        """Add the other containers of the nodes that are up again. The history has them under the id of their node."""
+        for node in [node for node in self._absent_nodes if self._cluster.is_connected(node)]:
+            del self._absent_nodes[node]
+            self._set_loads(node, [_TaskLoad(one, self._places[node], node, False) for one in self._others[node]])
+
+    def _remove_others(self, node: api.NodeId) -> None:
+        if node in self._others:
+            self._absent_nodes[node] = None
+            self._set_loads(node, [])
 
     def _on_power_loss(self, node: api.NodeId) -> None:
         self._advance()
+        self._remove_others(node)
         view = self._cluster.view
         tasks = [task for task in view.tasks_on(node) if task.status.state is api.TaskState.RUNNING]
         self._lost.update(task.id for task in tasks)
@@ -261,7 +306,9 @@ class UsageMeter:
             self._capacity[:, self._places[node.id]] = resources.nano_cpus, resources.memory_bytes
 
     def _update_loads(self, owner: str, view: Snapshot) -> None:
-        loads = list(self._find_loads(owner, view))
+        self._set_loads(owner, list(self._find_loads(owner, view)))
+
+    def _set_loads(self, owner: str, loads: Sequence[_TaskLoad]) -> None:
         before = self._columns.pop(owner, {})
         if loads:
             self._columns[owner] = {one: before.pop(one) if one in before else self._add_load(one) for one in loads}
@@ -295,6 +342,13 @@ class UsageMeter:
         kept = {
             one.number: one.slot for one in self._columns.get(owner, ()) if one.slot in slots and one.number in numbers
         }
+        if numbers and is_global(self._trace.kinds[self._trace.kind[next(iter(numbers))]]):
+            # What was measured on a node stays there.
+            homes = {
+                f"{owner}.{self._nodes[node]}": one for one in numbers if (node := self._trace.node[one]) != NO_NODE
+            }
+            kept = {number: slot for number, slot in kept.items() if slot not in homes}
+            kept |= {number: slot for slot, number in homes.items()}
         taken = set(kept.values())
         # A lost task stays in the store after its slot was given up.
         free = (slot for slot, tasks in slots.items() if slot not in taken and any(map(is_live, tasks)))

@@ -55,6 +55,12 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
             plugins=tuple(map(self._file_at_commit, run.plugins)),
         )
 
+    @property
+    def knows_start(self) -> bool:
+        """Whether its runs can begin with the placement that their input shows."""
+        module = "lib/python*/site-packages/swarmlab/laboratory/experiment/run_start.py"
+        return not self.python or any(Path(self.python).parent.parent.glob(module))
+
     def find_missing(self, arm: Arm, limits: CandidateLimits) -> str:
         """Return which file, class or name of the arm the commit lacks; empty if it has all."""
         probe = Run(workload="poisson:tasks=1", cluster="1x1cpu/2GiB", strategy="", limits=limits)

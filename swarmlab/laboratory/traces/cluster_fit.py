@@ -3,27 +3,28 @@
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.machines import suits_machine
+from swarmlab.laboratory.traces.start_nodes import ROLE, bind_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
+    NO_NODE,
     STACK_SERVICES,
     SkippedRows,
-    TaskKind,
     Trace,
-    TraceMachine,
     amounts,
     is_global,
+    join_names,
     with_columns,
 )
-from swarmlab.scheduling.facts.constraint import Constraints
-
-_ROLE = "node.role"
 
 
-def fit_to_machines(trace: Trace, report: SkippedRows) -> Trace:
-    """Return the trace with a manager if a stack needs one, and the tasks of its global services. Check its usage."""
+def fit_to_machines(trace: Trace, report: SkippedRows, *, keeps_tasks: bool = True) -> Trace:
+    """Return the trace with a manager if a stack needs one, and the tasks of its global services. Check its usage.
+
+    The nodes of its start become machines, as by `bind_start`.
+    """
+    trace = bind_start(trace, report, keeps_tasks=keeps_tasks)
     if trace.machines and any(kind.rules for kind in trace.kinds):
         trace = _with_global_tasks(_with_manager(trace, report))
     if trace.usage:
@@ -43,15 +44,31 @@ def describe_missing_load(trace: Trace) -> str:
 
 
 def _with_manager(trace: Trace, report: SkippedRows) -> Trace:
-    """Every swarm has a manager, so the first machine becomes one unless some machine has a role."""
-    wanted = (f"{_ROLE} == manager", f"{_ROLE} != worker")
-    of_stacks = (kind for kind in trace.kinds if STACK_LABEL in kind.labels)
-    names = [kind.name for kind in of_stacks if any(text.lower().endswith(wanted) for text in kind.constraints)]
-    if not names or any(_ROLE in machine.labels for machine in trace.machines):
+    """Every swarm has a manager, so unless some machine has a role, those whose tasks need one are, or the first."""
+
+    def find_kinds(*endings: str) -> list[int]:
+        return [
+            place
+            for place, kind in enumerate(trace.kinds)
+            if STACK_LABEL in kind.labels and any(text.lower().endswith(endings) for text in kind.constraints)
+        ]
+
+    def find_machines(kinds: list[int]) -> list[int]:
+        return sorted(set(trace.node[np.isin(trace.kind, kinds)].tolist()) - {NO_NODE})
+
+    kinds = find_kinds(f"{ROLE} == manager", f"{ROLE} != worker")
+    if not kinds or any(ROLE in machine.labels for machine in trace.machines):
         return trace
-    first, *others = trace.machines
-    report.note(f"{first.name} is the manager that {names[0]} needs; the label {_ROLE}=manager chooses others")
-    return replace(trace, machines=(replace(first, labels={**first.labels, _ROLE: "manager"}), *others))
+    machines, workers = list(trace.machines), find_machines(find_kinds(f"{ROLE} == worker", f"{ROLE} != manager"))
+    managers = find_machines(kinds) or [min(set(range(len(machines))).difference(workers), default=0)]
+    for place in managers:
+        machines[place] = replace(machines[place], labels={**machines[place].labels, ROLE: "manager"})
+    report.note(
+        f"{join_names(machines[place].name for place in managers)} "
+        f"{'are the managers' if managers[1:] else 'is the manager'} that {trace.kinds[kinds[0]].name} needs; "
+        f"the label {ROLE}=manager chooses others"
+    )
+    return replace(trace, machines=tuple(machines))
 
 
 def _with_global_tasks(trace: Trace) -> Trace:
@@ -60,14 +77,12 @@ def _with_global_tasks(trace: Trace) -> Trace:
     if not places:
         return trace
     tasks, at, lifetime = [np.flatnonzero(~np.isin(trace.kind, places))], trace.at.copy(), trace.lifetime.copy()
+    nodes = [trace.node[tasks[0]]]
     for place in places:
         own = np.flatnonzero(trace.kind == place)
         at[own], lifetime[own] = at[own[0]], ENDLESS
-        tasks.append(np.resize(own, sum(_suits(trace.kinds[place], machine) for machine in trace.machines) or 1))
-    return with_columns(replace(trace, at=at, lifetime=lifetime), tasks=np.concatenate(tasks))
-
-
-def _suits(kind: TaskKind, machine: TraceMachine) -> bool:
-    spec = api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels}))
-    node = api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
-    return Constraints.parse(kind.constraints).match(node)
+        count = sum(suits_machine(trace.kinds[place].constraints, machine) for machine in trace.machines) or 1
+        tasks.append(np.resize(own, count))
+        nodes.append(np.append(trace.node[own], np.full(count, NO_NODE, np.int32))[:count])
+    trace = replace(trace, at=at, lifetime=lifetime)
+    return with_columns(trace, tasks=np.concatenate(tasks), node=np.concatenate(nodes))

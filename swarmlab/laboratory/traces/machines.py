@@ -63,6 +63,23 @@ def name_machines(found: Sequence[tuple[api.Resources, Mapping[str, str]]]) -> t
     )
 
 
+def is_shape(machines: Sequence[TraceMachine]) -> bool:
+    """Return whether the machines have only the names that `name_machines` gives."""
+    width = len(str(len(machines)))
+    return all(machine.name == f"node-{place:0{width}}" for place, machine in enumerate(machines, 1))
+
+
+def suits_machine(constraints: Sequence[str], machine: TraceMachine) -> bool:
+    """Return whether a machine meets these constraints. Raises InvalidSpec if one is invalid."""
+    if not constraints:
+        return True
+    from swarmlab.scheduling.facts.constraint import Constraints  # Most readers can save this import.
+
+    spec = api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels}))
+    node = api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
+    return Constraints.parse(constraints).match(node)
+
+
 def _labels(text: str, part: str) -> dict[str, Sequence[str]]:
     """Parse {label: values}. The machines get the values in turn."""
     found: dict[str, Sequence[str]] = {}

@@ -20,6 +20,7 @@ from swarmlab.laboratory.traces.dependencies import join_jobs
 from swarmlab.laboratory.traces.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.machines import parse_machines
+from swarmlab.laboratory.traces.start_nodes import join_starts
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     STACK_SERVICES,
@@ -179,7 +180,7 @@ def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
     own = _events_on(machines, trace)
     if lost := len(trace.events) - len(own):
         notes.append(f"Events of machines left out, since the cluster has other machines: {lost:,}")
-        if not own and not events and "failures" in _list_steps(str(trace.about.get("text", ""))):
+        if not own and not events and has_failures(str(trace.about.get("text", ""))):
             doubts = [*doubts, f"{notes[-1]}; leave out the step machines or --cluster"]
     if doubts:
         trace = replace(trace, about={**trace.about, "doubts": [*trace.about.get("doubts", ()), *doubts]})
@@ -194,6 +195,11 @@ def _with_daemon_nodes(trace: Trace) -> Trace:
     from swarmlab.laboratory.traces.daemon_sets import with_daemon_nodes  # Most runs can save this import.
 
     return with_daemon_nodes(trace)
+
+
+def has_failures(text: str) -> bool:
+    """Return whether a workload or a cluster has the step `failures`, even if no machine fails at some seed."""
+    return bool(text) and "failures" in _list_steps(text)
 
 
 def _list_steps(text: str) -> list[str]:
@@ -265,8 +271,12 @@ def is_recorded(workload: str) -> bool:
     sources = [piece for joint, piece in _split(workload) if joint == "+"]
     others = [piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS]
     others = [piece for piece in others if not _is_declared(piece)]
-    # Beside a generator, a file may have only machines.
-    return others == sources or any(len(open_trace(piece)) for piece in others)
+    # Beside a generator, a file may have only machines. The usage of an idle node cannot be opened alone.
+    return others == sources or any(map(_is_usage, others)) or any(len(open_trace(piece)) for piece in others)
+
+
+def _is_usage(source: str) -> bool:
+    return source.partition(":")[0] != SWARM and _locate(source)[0] == "usage"
 
 
 def window_length(workload: str, windows: int, cluster: str = "") -> api.Duration:
@@ -415,4 +425,5 @@ def _join(one: Trace, other: Trace) -> Trace:
         jobs=join_jobs([one.jobs, other.jobs]),
         job=np.concatenate([one.job, np.where(other.job == NO_JOB, other.job, other.job + len(one.jobs))]),
         **join_curves([(one.usage, one.curve), (other.usage, other.curve)]),
+        **join_starts(one, other),
     )

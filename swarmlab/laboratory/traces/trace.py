@@ -23,6 +23,8 @@ MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
 ENDLESS = -1
 #: Value in `Trace.job` for a task that belongs to no job.
 NO_JOB = -1
+#: Value in `Trace.node` for a task that the strategy places.
+NO_NODE = -1
 #: Latest arrival and longest lifetime, 100 years: the sum of two fits into 64 bits.
 LONGEST = api.Duration(100 * 365 * 24 * api.HOUR)
 
@@ -98,6 +100,27 @@ class TraceJob(api.Value, frozen=True, kw_only=True):
     held_for: api.Duration = api.Duration(0)
 
 
+class TraceStart(api.Value, frozen=True, kw_only=True):
+    """The nodes that an input names, and what runs there beside the tasks."""
+
+    #: As in the input, until `bind_start` replaces them by those of the machines.
+    names: tuple[str, ...]
+    #: The input, for a sentence.
+    source: str
+    #: Whether the names are those of machines that came with the input.
+    has_machines: bool = False
+    #: {pod or task of an inventory: the name of its node}, by which samples find their nodes.
+    containers: Mapping[str, str] = field(default_factory=dict)
+    #: Whether another source or a step has added tasks, which come to the running ones.
+    has_newcomers: bool = False
+    #: Why a comparison cannot begin with this placement, and what to change.
+    doubt: str = ""
+    #: (index in `names` or `NO_NODE`, curve of `Trace.usage`) for the containers that are no tasks.
+    others: tuple[tuple[int, int], ...] = ()
+    #: A file with the setting that leaves them out.
+    without_others: str = ""
+
+
 def is_service(kind: TaskKind) -> bool:
     """Return whether tasks without a job become replicas of a service, as limits per node and affinity terms need."""
     return kind.service or bool(kind.labels) or kind.max_replicas > 0
@@ -135,6 +158,9 @@ class Trace(Struct, eq=False):
     #: What the tasks use over time, and the curve of each task or `NO_CURVE`. Without `usage`, it may be left out.
     usage: UsageCurves | None = None
     curve: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
+    #: The nodes of the input, and for each task an index in their names or `NO_NODE`. Without them, it may be left out.
+    start: TraceStart | None = None
+    node: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
 
     def __post_init__(self) -> None:
         self.about = dict(self.about or {})
@@ -142,7 +168,9 @@ class Trace(Struct, eq=False):
             self.job = np.full(len(self.at), NO_JOB, np.int32)
         if self.usage is None:
             self.curve = np.full(len(self.at), NO_CURVE, np.int32)
-        columns = (self.kind, self.lifetime, self.batch, self.job, self.curve)
+        if self.start is None:
+            self.node = np.full(len(self.at), NO_NODE, np.int32)
+        columns = (self.kind, self.lifetime, self.batch, self.job, self.curve, self.node)
         assert all(len(column) == len(self.at) for column in columns), "the columns differ in length"
 
     def __len__(self) -> int:
@@ -215,6 +243,8 @@ def build_trace(
     job: NDArray[np.int32] | None = None,
     usage: UsageCurves | None = None,
     curve: NDArray[np.int32] | None = None,
+    start: TraceStart | None = None,
+    node: NDArray[np.int32] | None = None,
 ) -> Trace:
     """Build a trace from tasks in any order. Tasks with equal `at`, `batch` and `job` are one batch.
 
@@ -246,6 +276,8 @@ def build_trace(
         job=np.where(job == NO_JOB, job, np.cumsum(begins_job, dtype=np.int32) - np.int32(1)),
         usage=usage,
         curve=np.zeros(0, np.int32) if curve is None else curve[order],
+        start=start,
+        node=np.zeros(0, np.int32) if node is None else node[order],
     )
 
 
@@ -390,7 +422,8 @@ def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
 def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: Any) -> Trace:
     """Return a copy of the trace with changed fields. Columns have an entry for each task in `tasks`."""
     chosen = slice(None) if tasks is None else tasks
-    columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch", "job", "curve")}
+    names = "at", "kind", "lifetime", "batch", "job", "curve", "node"
+    columns = {name: getattr(trace, name)[chosen] for name in names}
     return build_trace(**{**asdict(trace), **columns, **changes})
 
 

@@ -28,11 +28,13 @@ from swarmlab.laboratory.traces.distributions import (
 from swarmlab.laboratory.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
 from swarmlab.laboratory.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
 from swarmlab.laboratory.traces.machines import parse_machines
+from swarmlab.laboratory.traces.start_nodes import redeploy
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
     MOVABLE,
     NO_JOB,
+    NO_NODE,
     MachineEvent,
     TaskKind,
     Trace,
@@ -236,7 +238,8 @@ def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
         jobs = [replace(one, cancel_after=max(wait, 0)) for one, wait in zip(jobs, waits, strict=True)]
     job, lifetime = trace.job.copy(), trace.lifetime.copy()
     job[tasks], lifetime[tasks] = number + len(trace.jobs), lifetimes[number]
-    return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime)
+    node = np.where(job == NO_JOB, trace.node, NO_NODE)
+    return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime, node=node)
 
 
 def _with_details(job: TraceJob, **changes: str) -> TraceJob:
@@ -282,13 +285,15 @@ def _inflate(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
         late = np.round(rng.uniform(int(batch.max(initial=-1)) + 1) * settings["within"] / api.MICROSECOND)
         at = at + np.where(number > 0, late[batch].astype(np.int64) * api.MICROSECOND, 0)
     job = np.where(trace.job[tasks] == NO_JOB, NO_JOB, trace.job[tasks] + number * len(trace.jobs)).astype(np.int32)
-    return with_columns(trace, tasks=tasks, at=at, batch=batch, job=job, jobs=join_jobs([trace.jobs] * len(copies)))
+    start = trace.start and replace(trace.start, has_newcomers=True)
+    jobs, node = join_jobs([trace.jobs] * len(copies)), np.where(number > 0, NO_NODE, trace.node[tasks])
+    return with_columns(trace, tasks=tasks, at=at, batch=batch, job=job, jobs=jobs, start=start, node=node)
 
 
 def _jitter(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     number = int(trace.batch[-1]) + 1 if len(trace) else 0
     late = np.round(rng.uniform(number) * settings["within"] / api.MICROSECOND).astype(np.int64) * api.MICROSECOND
-    return with_columns(trace, at=trace.at + late[trace.batch])
+    return with_columns(redeploy(trace), at=trace.at + late[trace.batch])
 
 
 def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
@@ -415,6 +420,9 @@ STEPS: dict[str, TraceTransform] = {
     ),
     "services": TraceTransform(
         "Give each task without a service one of its own, so that it can be moved", (), _to_services
+    ),
+    "redeploy": TraceTransform(
+        "Let the strategy place the tasks whose nodes the input names", (), lambda trace, _, __: redeploy(trace)
     ),
     "jobs": TraceTransform(
         "Make a job of each batch, with the lifetime of its first task",

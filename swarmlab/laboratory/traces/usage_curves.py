@@ -29,9 +29,20 @@ class UsageCurves(Struct, frozen=True, eq=False):
     @property
     def step(self) -> int:
         """Median time between two rows of a curve; 0 if no curve has two."""
+        gaps = self.list_gaps()
+        return int(np.median(gaps)) if len(gaps) else 0
+
+    def list_gaps(self) -> NDArray[np.int64]:
+        """Return the times from each row to the next later one of its curve."""
         order = np.argsort(self.curve, kind="stable")
-        gaps = np.diff(self.at[order])[np.diff(self.curve[order]) == 0]
-        return int(np.median(gaps[gaps > 0])) if gaps.any() else 0
+        gaps: NDArray[np.int64] = np.diff(self.at[order])[np.diff(self.curve[order]) == 0]
+        return gaps[gaps > 0]
+
+    def find_means(self, count: int) -> NDArray[np.float64]:
+        """Return the mean nano-CPUs and bytes of `count` curves. Before its first row, a curve counts as 0."""
+        end = max(self.end, int(self.at.max(initial=0)) + 1)
+        shares = (end - self.at) / (end - self.at.min(initial=end - 1))
+        return np.array([np.bincount(self.curve, to_changes(own, self.curve) * shares, count) for own in self.amounts])
 
     def find_bounds(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
         """Return the times of the first and of the last row of each curve."""
@@ -56,6 +67,14 @@ class UsageCurves(Struct, frozen=True, eq=False):
             kept[earlier[np.unique(self.curve[earlier], return_index=True)[1]]] = True
         at = np.maximum(self.at[kept] - start, 0)
         return UsageCurves(at, self.curve[kept], self.amounts[:, kept], max(min(self.end, end) - start, 0))
+
+    def with_periods(self, periods: NDArray[np.int64]) -> "UsageCurves":
+        """Return these periods one after the other, from 0 on. `periods` has their beginnings, and their ends."""
+        begins, lengths = periods[0], periods[1] - periods[0]
+        period = np.maximum(begins.searchsorted(self.at, "right") - 1, 0)
+        at = (lengths.cumsum() - lengths)[period] + np.clip(self.at - begins[period], 0, lengths[period])
+        end = int(lengths.sum())
+        return UsageCurves(at, self.curve, self.amounts, end).with_window(0, end)
 
     def with_scale(self, time: float, size: float) -> "UsageCurves":
         """Return the curves with their times and amounts multiplied."""
@@ -93,6 +112,11 @@ def build_curves(at: NDArray[Any], curve: NDArray[Any], amounts: NDArray[Any], e
     return UsageCurves(*columns, int(at.max()) + UsageCurves(*columns, 0).step if end is None else end)
 
 
+def count_curves(usage: UsageCurves | None, curve: NDArray[np.int32]) -> int:
+    """Return a number above all curves of a trace's rows and tasks."""
+    return 0 if usage is None else max(int(usage.curve.max(initial=0)), int(curve.max(initial=0))) + 1
+
+
 def join_curves(parts: Sequence[tuple[UsageCurves | None, NDArray[np.int32]]]) -> dict[str, Any]:
     """Return the fields `usage` and `curve` of a trace with the tasks of several, from theirs."""
     rows, of_tasks, first = [], [], 0
@@ -100,7 +124,7 @@ def join_curves(parts: Sequence[tuple[UsageCurves | None, NDArray[np.int32]]]) -
         of_tasks.append(np.where(curve == NO_CURVE, curve, curve + first))
         if usage is not None:
             rows.append((usage.at, usage.curve + first, usage.amounts))
-            first += max(int(usage.curve.max(initial=0)), int(curve.max(initial=0))) + 1
+            first += count_curves(usage, curve)
     if not rows:
         return {}
     at, curves, amounts = (np.concatenate(column, axis=-1) for column in zip(*rows, strict=True))

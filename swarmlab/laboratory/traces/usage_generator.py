@@ -68,6 +68,7 @@ def generate_usage(trace: Trace, settings: Mapping[str, Any], rng: PortableRando
     cpu = np.round(cpu[task] * cycle * np.where(is_burst, settings["burst"], 1), -6)
     memory = np.round(memory * settings["memory"].draw(rng, count)) if settings["memory"] else np.full(count, UNCHANGED)
     usage = build_curves(at, task, np.array([cpu, memory[task]]), end)
-    found = replace(trace, usage=usage, curve=np.arange(count, dtype=np.int32))
+    start = trace.start and replace(trace.start, others=())
+    found = replace(trace, usage=usage, curve=np.arange(count, dtype=np.int32), start=start)
     found.about.pop(UNIT_ADVICE, None)
     return with_note(found, "usage: the step replaces the usage that the workload had") if trace.usage else found

@@ -44,7 +44,7 @@ def test_strategies_side_by_side(inventory):
         "n2": (4, 2),
     }
     assert sorted(packed.values()) == [0, 1, 4]
-    assert "running pods that are placed again: 4" in done.err
+    assert "The start is an empty cluster, and not the placement in" in done.err
 
 
 def test_one_service(inventory):

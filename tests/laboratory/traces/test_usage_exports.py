@@ -149,7 +149,7 @@ def test_the_message_says_what_is_missing(text, words):
     [
         (["shop_web.1.a"], 2, "shop_web (1 of 2)"),
         (["web.1", "web.2", "web.3"], 3, "shop_web (3 for 2)"),
-        (["shop_web.1.a", "shop_web.2.a", "blog_web.3.a"], 2, "service is 'blog_web.3.a'"),
+        (["shop_web.1.a", "shop_web.2.a", "blog_web.3.a"], 2, "use 1 CPUs and 0 MiB on average: blog_web"),
     ],
 )
 def test_other_numbers_of_containers_get_a_note(names, cpus, note):

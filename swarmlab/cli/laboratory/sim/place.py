@@ -6,6 +6,8 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.sim.end_state import EndState
@@ -45,12 +47,12 @@ def place(options: argparse.Namespace) -> int:
         services, running = load_scenario(Path(options.workload)).service_names, None
     else:
         trace = open_trace(options.workload, options.seed or 0, cluster=options.cluster or "") if live is None else live
-        services, running = {kind.name for kind in trace.kinds}, trace.about.get("running")
+        services, running = {kind.name for kind in trace.kinds}, _find_present(trace, options)
     for name in options.service:
         if name not in services:
             raise api.NotFound(f"{options.workload} has no service {name!r}{suggest_names(name, sorted(services))}")
     found: dict[str, Counter[str]] = {}
-    if running is not None and not options.cluster:
+    if running is not None:
         found[NOW] = _sum_services(running, options.service)
     notes: dict[str, None] = {}
     for strategy in dict.fromkeys(options.strategy or ("spread",)):
@@ -64,6 +66,21 @@ def place(options: argparse.Namespace) -> int:
     for note in notes:
         print_line(f"Note: {note}", error=True)
     return Exit.OK
+
+
+def _find_present(trace: "Trace", options: argparse.Namespace) -> Mapping[str, Mapping[str, int]] | None:
+    """Return {service: {node: tasks}} as the input shows it, if it does for the machines of the run."""
+    from swarmlab.laboratory.traces.sources import with_cluster
+    from swarmlab.laboratory.traces.start_nodes import bind_start, count_on_nodes
+    from swarmlab.laboratory.traces.trace import SkippedRows
+
+    reported: Mapping[str, Mapping[str, int]] | None = trace.about.get("running")
+    if reported is not None and not options.cluster:
+        return reported
+    if trace.start is None:
+        return None
+    trace, _ = with_cluster(trace, options.cluster or "", options.seed or 0)
+    return count_on_nodes(bind_start(trace, SkippedRows(), keeps_tasks=True)) or None
 
 
 def _column(name: str) -> Column[NodePlacement]:
@@ -83,8 +100,10 @@ def _simulate(
     options: argparse.Namespace, strategy: str, live: "Trace | None"
 ) -> tuple[dict[str, dict[str, int]], tuple[str, ...]]:
     """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
+    from swarmlab.control_plane.virtual.simulation import find_settings
+    from swarmlab.laboratory.experiment.move_settings import can_move
     from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
+    from swarmlab.laboratory.experiment.simulate import check_move_settings, open_host, simulate
 
     run = call_with_flags(
         Run,
@@ -95,6 +114,9 @@ def _simulate(
         metrics=("placed",),
     )
     check_move_settings(run)
+    if strategy == "spread":  # It is to place the tasks, as the other strategies do.
+        with open_host(run) as host:
+            run = replace(run, start="" if can_move(host, find_settings(run.parameters, host)) else "events")
     end_state = EndState()
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
         result = simulate(run, trace=live, progress=progress, watch=end_state.follow)

@@ -1,7 +1,7 @@
 """The port of the players of a trace, and the choice of the cheapest cluster and player for a run."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -17,6 +17,7 @@ from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePl
 from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
@@ -69,6 +70,10 @@ class PreparedTrace(NamedTuple):
     elastic: ElasticJobs | None = None
     #: As in `RunResult`.
     doubts: Sequence[str] = ()
+    #: {index of a task that runs at the start: its place}
+    started: Mapping[int, StartedTask] = {}
+    #: Notes about these, which come before the others.
+    start_notes: Sequence[str] = ()
 
 
 def create_player(
@@ -86,7 +91,7 @@ def create_player(
     """
     trace, nodes = prepared.trace, prepared.nodes
     has_meter = needs_meter(trace, host)
-    if not observers and not has_meter and not trace.usage and is_pool_run(run, trace, host):
+    if not observers and not has_meter and not trace.usage and not prepared.started and is_pool_run(run, trace, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
@@ -126,10 +131,13 @@ def create_player(
         run.preemption_cost,
         run.checkpoint,
     )
+    if prepared.started:
+        player.start_tasks(prepared.started)
+        metrics.count_started(cluster.view.count(api.Task))
     if trace.usage:
         from swarmlab.laboratory.experiment.usage_meter import UsageMeter
 
-        usage = UsageMeter(trace, cluster, player, run.warmup)
+        usage = UsageMeter(trace, cluster, player, run.warmup, [node.id for node in nodes])
         metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
         metrics.read_overload = lambda: usage.overload
         if metrics.arm_recorder:

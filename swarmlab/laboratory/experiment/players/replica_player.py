@@ -1,16 +1,18 @@
 """Plays the tasks of a trace that are replicas: their service grows with each arrival and shrinks with each end."""
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi import create_service, scale_service
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.laboratory.experiment.players.started_tasks import StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import service_spec
 from swarmlab.laboratory.traces import ENDLESS, Trace
-from swarmlab.scheduling.facts.task_states import age_key, is_live
+from swarmlab.scheduling.facts.task_states import SlotKey, age_key, is_live
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
 
 
 class ReplicaPlayer:
@@ -47,13 +49,26 @@ class ReplicaPlayer:
             self._unstarted[known].extend(numbers)
             self.present[known] |= dict.fromkeys(numbers)
             return self._scale(known, len(numbers))
+        return self._create(kind, numbers)[0]
+
+    def create_running(self, kind: int, started: Mapping[int, StartedTask]) -> tuple[api.Service, list[api.Task]]:
+        """Return the service of a kind, and its replicas with these indexes in their places."""
+        cluster = self._control_plane
+        _, service = self._create(kind, list(started))
+        context, tasks = ServiceContext(service, cluster.view, cluster.events.now), []
+        for slot, place in enumerate(started.values(), 1):
+            task = context.new_task(cluster.ids, SlotKey(service.id, slot))
+            tasks.append(to_running(task, place, cluster.events.now))
+        return service, tasks
+
+    def _create(self, kind: int, numbers: Sequence[int]) -> tuple[api.Changes, api.Service]:
         cluster = self._control_plane
         spec = service_spec(self._trace.kinds[kind], len(numbers))
         changes, service = create_service(cluster.view, spec, cluster.ids, cluster.events.now)
         self._services[kind] = service.id
         self._unstarted[service.id] = deque(numbers)
         self.present[service.id] = dict.fromkeys(numbers)
-        return changes
+        return changes, service
 
     def on_running(self, task: api.Task) -> None:
         """Begin the lifetime of a replica. A replacement has none of its own: that of the lost replica continues."""

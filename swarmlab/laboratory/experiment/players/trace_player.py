@@ -2,7 +2,7 @@
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 import numpy as np
@@ -17,12 +17,13 @@ from swarmlab.framework.component.virtual_time import ScheduledEvent
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
 from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
+from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.run_metrics import FAILED
 from swarmlab.laboratory.experiment.runs import EndlessPreemption
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
-from swarmlab.laboratory.traces.trace import NO_JOB, is_service
+from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import PREEMPTED
 
@@ -109,6 +110,8 @@ class TracePlayer:
         self._period = max(1, trace.span // REPORTS)
         #: Time of the last arrival, machine event or reported end.
         self._last_change = api.after(control_plane.events.start, trace.span)
+        #: The tasks that have run before the start, and so do not arrive.
+        self._started: set[int] = set()
         self._submitter: JobSubmitter | None = None
         if needs_submitter(trace):
             start, submit = control_plane.events.start, control_plane.scheduler.submit_job
@@ -200,6 +203,30 @@ class TracePlayer:
 
     # --- arrivals
 
+    def start_tasks(self, started: Mapping[int, StartedTask]) -> None:
+        """Create the tasks that run at the start. Call it before the run begins."""
+        cluster, trace = self._control_plane, self._trace
+        replicas: dict[int, dict[int, StartedTask]] = {}
+        services, tasks = list[api.Service](), list[api.Task]()
+        for number, place in started.items():
+            kind = int(trace.kind[number])
+            if is_global(trace.kinds[kind]):
+                continue
+            self._started.add(number)
+            if is_service(trace.kinds[kind]):
+                replicas.setdefault(kind, {})[number] = place
+            else:
+                task = replace(pending_task(trace.kinds[kind], self._specs[kind], None), id=f"t{number:09}")
+                tasks.append(to_running(task, place, cluster.events.now))
+        for kind, own in replicas.items():
+            service, running = self._replicas.create_running(kind, own)
+            services.append(service)
+            tasks += running
+        if tasks:
+            cluster.commit_past(api.Changes.each(map(api.Create, (*services, *tasks))), AGE)
+        for task in tasks:
+            self._on_running(task)
+
     def _schedule_arrival(self) -> None:
         """Schedule the next arrival, or an earlier time at which a job may become eligible or be cancelled."""
         first = self._batch_starts[self._next_batch]
@@ -226,6 +253,8 @@ class TracePlayer:
         replicas: dict[int, list[int]] = {}
         columns = trace.kind[first:end].tolist(), trace.job[first:end].tolist()
         for number, (kind, job) in enumerate(zip(*columns, strict=True), first):
+            if number in self._started:
+                continue
             if job == NO_JOB and is_service(trace.kinds[kind]):
                 replicas.setdefault(kind, []).append(number)
             elif job == NO_JOB or not (self._submitter or self._rejected[number]):

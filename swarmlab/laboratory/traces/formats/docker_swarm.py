@@ -3,6 +3,7 @@
 It only reads from the Docker API.
 
 All tasks arrive at 0, services in the order of their creation. Nodes that are drained or not ready are down.
+Tasks that the input lists begin on their nodes.
 """
 
 import asyncio
@@ -27,9 +28,11 @@ from swarmlab.laboratory.traces.cluster_objects import (
 )
 from swarmlab.laboratory.traces.documents import ObjectFilter, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
 
 NODES, SERVICES = "docker node inspect $(docker node ls -q)", "docker service inspect $(docker service ls -q)"
+TASKS = "docker inspect $(docker service ps -q $(docker service ls -q))"
 
 
 def read_swarm(address: str) -> Trace:
@@ -61,7 +64,7 @@ async def _read_lists(address: str) -> list[list[Any]]:
 
 
 def read_docker(path: Path) -> Trace:
-    """Read the nodes and services in a file, or in all files of a folder.
+    """Read the nodes, services and tasks in a file, or in all files of a folder.
 
     The replicas of the services arrive at 0. Global services have a task for each node that is up and suits them.
 
@@ -71,6 +74,7 @@ def read_docker(path: Path) -> Trace:
     """
     nodes: list[api.Node] = []
     services: list[api.Service] = []
+    tasks: list[Any] = []
     report, seen = SkippedRows(), ObjectFilter()
     for file, item in read_documents(path):
         if not seen.is_new(file, str(item.get("ID", "")) if "Spec" in item else ""):
@@ -82,6 +86,10 @@ def read_docker(path: Path) -> Trace:
             services.append(service_from_json(data))
         elif isinstance(spec, dict) and "Description" in item:
             nodes.append(_read_node(data))
+        elif isinstance(spec, dict) and "DesiredState" in item:
+            tasks.append(data)
+        elif "CurrentState" in item:
+            raise api.InvalidSpec(f"{file}: a list of tasks without their ids of nodes, wanted: the output of {TASKS}")
         elif "Hostname" in item:
             raise api.InvalidSpec(f"{file}: a list of nodes without their sizes, wanted: the output of {NODES}")
         elif "Replicas" in item:
@@ -92,7 +100,7 @@ def read_docker(path: Path) -> Trace:
             )
     running = [service.id for service in services for _ in range(_number_of_tasks(service, nodes))]
     seen.report(path, report)
-    found = _build_trace(nodes, services, running, report)
+    found = _build_trace(nodes, services, running, report, _list_running(tasks), str(path))
     found.about = {**found.about, "format": "docker", "file": str(path)}
     return found
 
@@ -116,23 +124,37 @@ def _number_of_tasks(service: api.Service, nodes: Iterable[api.Node]) -> int:
 
 def trace_from_api(nodes: Sequence[Any], services: Sequence[Any], tasks: Sequence[Any]) -> Trace:
     """Build a trace from the responses of the Docker API to `/nodes`, `/services` and `/tasks`."""
-    # A failed task waits for its restart in the state READY.
-    running = [
-        task for task in TaskReader()(tasks, {}) if task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
-    ]
-    running.sort(key=lambda task: (task.meta.created_at or 0, task.id))
+    running = _list_running(tasks)
     return _build_trace(
         [_read_node(node) for node in nodes],
         [service_from_json(service) for service in services],
         [task.service_id for task in running],
         SkippedRows(),
+        running,
+        "the swarm",
     )
 
 
+def _list_running(tasks: Sequence[Any]) -> list[api.Task]:
+    """Return the tasks that are meant to run, the oldest first. A failed one waits for its restart as READY."""
+    running = [
+        task for task in TaskReader()(tasks, {}) if task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
+    ]
+    return sorted(running, key=lambda task: (task.meta.created_at or 0, task.id))
+
+
 def _build_trace(
-    nodes: list[api.Node], services: list[api.Service], running: Iterable[api.ServiceId], report: SkippedRows
+    nodes: list[api.Node],
+    services: list[api.Service],
+    running: Iterable[api.ServiceId],
+    report: SkippedRows,
+    tasks: Sequence[api.Task],
+    source: str,
 ) -> Trace:
-    """Return the trace of a cluster. `running` has the service of each task. `report` gets what is left out."""
+    """Return the trace of a cluster. `running` has the service of each task. `report` gets what is left out.
+
+    `tasks` are those whose nodes the `source` shows.
+    """
     nodes.sort(key=lambda node: (api.node_name(node), node.id))
     services.sort(key=lambda service: (service.meta.created_at or 0, service.id))
     labels = unusual_attributes(nodes)  # As --cluster, the nodes get the services of another source.
@@ -152,7 +174,18 @@ def _build_trace(
     start = np.zeros(len(kind), dtype=np.int64)
     about = {"format": "swarm", "services": len(services), **report.about()}
     machines = [trace_machine(node, hostnames, labels) for node in nodes]
-    return build_trace("swarm", kinds, start, kind, start + ENDLESS, kind, machines=machines, events=down, about=about)
+    names = {node.id: machine.name for node, machine in zip(nodes, machines, strict=True)}
+    #: {service: {name of a container, without the id of its task: its node}}
+    placed: dict[int, dict[str, str]] = {}
+    for task in tasks:
+        if task.node_id and (place := place_of.get(task.service_id)) is not None:
+            name = f"{kinds[place].name}.{task.slot or task.node_id}"
+            placed.setdefault(place, {})[name] = names.get(task.node_id, task.node_id)
+    left = {place: iter(own.values()) for place, own in placed.items()}
+    of_tasks = [next(left[place], "") if place in left else "" for place in kind.tolist()]
+    containers = {name: node for own in placed.values() for name, node in own.items()}
+    fields = {"machines": machines, "events": down, **to_start(of_tasks, list(names.values()), source, containers)}
+    return build_trace("swarm", kinds, start, kind, start + ENDLESS, kind, about=about, **fields)
 
 
 def _is_down(node: api.Node) -> bool:
@@ -166,7 +199,7 @@ READERS = {
         lambda path, *_: read_docker(path),
         file=lambda start: (
             '"swarmlab-trace"' not in start
-            and any(word in start for word in ('"TaskTemplate"', '"Availability"', '"Replicas"'))
+            and any(word in start for word in ('"TaskTemplate"', '"Availability"', '"Replicas"', '"DesiredState"'))
         ),
     )
 }

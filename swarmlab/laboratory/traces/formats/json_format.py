@@ -21,14 +21,16 @@ from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
     NO_JOB,
+    NO_NODE,
     MachineEvent,
     TaskKind,
     Trace,
     TraceJob,
     TraceMachine,
+    TraceStart,
     build_trace,
 )
-from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves, count_curves
 
 VERSION = 1
 #: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.
@@ -37,6 +39,8 @@ _LATER_VERSION = 2
 _USAGE_VERSION = 3
 #: Version of a trace whose services have `rules`.
 _RULES_VERSION = 4
+#: Version of a trace with a `start`.
+_START_VERSION = 5
 _FIRST_FIELDS = frozenset({"name", "user", "queue", "priority", "requested", "recorded_wait"})
 #: With sorted keys, a long list of events comes before the name of the format.
 _START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"event"\s*:')
@@ -111,6 +115,7 @@ class _TasksJson(api.Value, frozen=True, kw_only=True):
     batch: list[_Count]
     job: list[Annotated[int, Meta(ge=NO_JOB)]] | None = None
     curve: list[_Curve] | None = None
+    node: list[Annotated[int, Meta(ge=NO_NODE)]] | None = None
 
 
 class _UsageJson(api.Value, frozen=True, kw_only=True):
@@ -132,6 +137,7 @@ class _TraceJson(api.Value, frozen=True, kw_only=True):
     jobs: tuple[_JobJson, ...] = ()
     tasks: _TasksJson = _TasksJson(at=[], kind=[], lifetime=[], batch=[])
     usage: _UsageJson | None = None
+    start: TraceStart | None = None
 
 
 def read_json(path: Path) -> Trace:
@@ -145,8 +151,8 @@ def read_json(path: Path) -> Trace:
         found = _decode(read_text(path))
     except msgspec.DecodeError as error:
         raise api.InvalidSpec(f"{path}: not a trace in JSON: {error}") from error
-    if not VERSION <= found.version <= _RULES_VERSION:
-        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} to {_RULES_VERSION}")
+    if not VERSION <= found.version <= _START_VERSION:
+        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} to {_START_VERSION}")
     tasks = found.tasks
     lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
     if len(set(lengths.values())) > 1:
@@ -154,6 +160,8 @@ def read_json(path: Path) -> Trace:
     if max(tasks.kind, default=-1) >= len(found.kinds):
         raise api.InvalidSpec(f"{path}: a task has kind {max(tasks.kind)}, wanted: below {len(found.kinds)}")
     _check_jobs(path, found)
+    usage = _read_usage(path, found)
+    _check_start(path, found, count_curves(usage, np.array(tasks.curve or (), np.int32)))
     places = {machine.name: place for place, machine in enumerate(found.machines)}
     for what, names in (("machines", len(places)), ("kinds", len({kind.name for kind in found.kinds}))):
         if names != len(getattr(found, what)):
@@ -183,9 +191,29 @@ def read_json(path: Path) -> Trace:
         about=found.about,
         jobs=jobs,
         job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
-        usage=_read_usage(path, found),
+        usage=usage,
         curve=None if tasks.curve is None else np.array(tasks.curve, dtype=np.int32),
+        start=found.start,
+        node=None if tasks.node is None else np.array(tasks.node, dtype=np.int32),
     )
+
+
+def _check_start(path: Path, found: _TraceJson, curves: int) -> None:
+    start, nodes = found.start, found.tasks.node
+    if (start is None) != (nodes is None):
+        raise api.InvalidSpec(f"{path}: only one of `start` and the tasks' column `node`, wanted: both or neither")
+    if start is None or nodes is None:
+        return
+    for node in (*nodes, *(node for node, _ in start.others)):
+        if not NO_NODE <= node < len(start.names):
+            raise api.InvalidSpec(f"{path}: a node is {node}, wanted: -1, or an index in the names of `start`")
+    for _, curve in start.others:
+        if not 0 <= curve < curves:
+            raise api.InvalidSpec(f"{path}: `start.others` has the curve {curve}, wanted: one of `usage`")
+    if unknown := set(start.containers.values()).difference(start.names):
+        raise api.InvalidSpec(f"{path}: `start.containers` has the node {min(unknown)!r}, wanted: one of its names")
+    if any(node != NO_NODE and job != NO_JOB for node, job in zip(nodes, found.tasks.job or (), strict=False)):
+        raise api.InvalidSpec(f"{path}: a task of a job has a node, wanted: -1")
 
 
 def _read_usage(path: Path, found: _TraceJson) -> UsageCurves | None:
@@ -247,9 +275,10 @@ def write_json(trace: Trace, path: Path) -> None:
     later = [one for one in msgspec.structs.fields(_JobJson) if one.name not in _FIRST_FIELDS]
     is_later = any(getattr(job, one.name) != one.default for one in later for job in trace.jobs)
     version = _USAGE_VERSION if trace.usage else _LATER_VERSION if is_later else VERSION
+    version = _RULES_VERSION if any(kind.rules for kind in trace.kinds) else version
     found = _TraceJson(
         format="swarmlab-trace",
-        version=_RULES_VERSION if any(kind.rules for kind in trace.kinds) else version,
+        version=_START_VERSION if trace.start else version,
         name=trace.name,
         about=trace.about,
         machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),
@@ -266,8 +295,10 @@ def write_json(trace: Trace, path: Path) -> None:
             batch=trace.batch.tolist(),
             job=trace.job.tolist() if trace.jobs else None,
             curve=trace.curve.tolist() if trace.usage else None,
+            node=trace.node.tolist() if trace.start else None,
         ),
         usage=_to_usage_json(trace.usage) if trace.usage else None,
+        start=trace.start,
     )
     data = msgspec.json.encode(found)
     path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)

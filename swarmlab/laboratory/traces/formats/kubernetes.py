@@ -1,6 +1,6 @@
 """Reads inventories of Kubernetes, as `kubectl get nodes,pods -A -o json` prints them, and manifests.
 
-All pods arrive at the beginning and stay. Tasks of a trace have no node, so running pods are placed again. Only pods of
+All pods arrive at the beginning and stay. Running pods begin on their nodes. If a run places them again, the pods of
 a DaemonSet and static pods return to their nodes; they arrive before the others. The DaemonSet of a manifest is a
 global service.
 """
@@ -43,6 +43,7 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, list_files, read_objects
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable, list_declared_pods
 from swarmlab.laboratory.traces.formats.kubernetes_moves import with_move_rules
+from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     STACK_SERVICES,
@@ -143,6 +144,12 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, def
     at = np.where(np.array(is_first, np.bool_), 0, LATER)[number]
     # The replicas of a manifest are one batch, as those of a stack are.
     batch = np.append(np.arange(len(present)), len(present) + number[len(present) :])
+    nodes = [pod.spec.node_name for pod in present] + [""] * (len(pods) - len(present))
+    containers = {
+        name: pod.spec.node_name
+        for pod in present
+        for name in (pod.metadata.name, f"{pod.metadata.namespace}/{pod.metadata.name}")
+    }
     return build_trace(
         "kubernetes",
         kinds,
@@ -152,6 +159,7 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, def
         batch,
         machines=[inventory.machine(node) for node in objects.nodes],
         about={**about, **report.about()},
+        **to_start(nodes, [node.metadata.name for node in objects.nodes], file, containers),
     )
 
 
@@ -186,9 +194,6 @@ def _note_unmodelled(
     unnamed = sum(HOSTNAME not in node.metadata.labels for node in objects.nodes)
     if unnamed and any(term.key == HOSTNAME for rules in _rules_with_terms(pods) for term in rules.terms):
         report.note(f"nodes that are in no domain of the terms by {HOSTNAME}, since they lack that label: {unnamed:,}")
-    running = sum(bool(pod.spec.node_name) and pod.owner.kind not in ("DaemonSet", "Node") for pod in pods)
-    if running:
-        report.note(f"running pods that are placed again: {running:,}")
 
 
 def _rules_with_terms(pods: Iterable[Pod]) -> Iterable[PodRules]:

@@ -12,7 +12,13 @@ from swarmlab.laboratory.traces.text_files import plain_name, read_text
 from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
 from swarmlab.laboratory.traces.usage.assignment import with_samples
 from swarmlab.laboratory.traces.usage.owners import tasks_by_name
-from swarmlab.laboratory.traces.usage.samples import USAGE_NAMES, UsageSamples, has_usage_columns, read_samples
+from swarmlab.laboratory.traces.usage.samples import (
+    USAGE_NAMES,
+    UsageSamples,
+    has_only_times,
+    has_usage_columns,
+    read_samples,
+)
 from swarmlab.laboratory.traces.usage.series import is_bitbrains, is_prometheus
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
@@ -28,7 +34,7 @@ _SERIES = re.compile(r'\s*(sep=.\s+)?"?(?i:time)"?\s*[,;\t|]')
 
 def is_usage(start: str) -> bool:
     """Return whether a file that begins with this text looks like measured usage, even if it cannot be read."""
-    if is_prometheus(start) or is_bitbrains(start) or '"cpu_stats"' in start:
+    if is_prometheus(start) or is_bitbrains(start) or '"cpu_stats"' in start or has_only_times(start):
         return True
     if has_columns(start, ("arrival",), ColumnNames(TASK_NAMES)) or has_columns(start, ("at", "machine", "event")):
         return False
@@ -115,6 +121,6 @@ READERS = {
         lambda path, settings, _: with_samples(None, read_usage_files(path, settings)),
         file=is_usage,
         columns=tuple(USAGE_NAMES),
-        options=("every", "shift", "unmeasured"),
+        options=("every", "shift", "unmeasured", "machine", "gaps"),
     )
 }

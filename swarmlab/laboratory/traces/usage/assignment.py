@@ -1,8 +1,9 @@
 """Gives the tasks of a trace the samples that were measured on them."""
 
 import heapq
-from collections.abc import Mapping, Sequence
-from itertools import chain
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, compress
 from typing import NamedTuple
 
 import numpy as np
@@ -13,14 +14,18 @@ from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY
 from swarmlab.laboratory.traces.generators import MAX_TASKS
 from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.start_nodes import describe_load
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
+    LISTED_IN_NOTE,
     MOST_LOST,
     MOVABLE,
+    NO_NODE,
     UNIT_ADVICE,
     SkippedRows,
     TaskKind,
     Trace,
+    TraceStart,
     build_trace,
     deduplicate_names,
     factorize,
@@ -29,15 +34,16 @@ from swarmlab.laboratory.traces.trace import (
     merge_reports,
     with_columns,
 )
+from swarmlab.laboratory.traces.usage.aggregates import leave_out_aggregates
 from swarmlab.laboratory.traces.usage.checks import check_times
 from swarmlab.laboratory.traces.usage.coverage import UsageCoverage
+from swarmlab.laboratory.traces.usage.measured_time import keep_measured_time
+from swarmlab.laboratory.traces.usage.nodes import Sighting, list_sightings, name_nodes, with_start
 from swarmlab.laboratory.traces.usage.owners import SeriesOwner, derive_owner, find_owners, tasks_by_name, to_valid_name
-from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples
+from swarmlab.laboratory.traces.usage.samples import MISSED_SAMPLES, SeriesName, UsageSamples
 from swarmlab.laboratory.traces.usage.series import VALUE
-from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves, count_curves
 
-#: A container has stopped if so many of its samples are missing while the collector runs.
-_MISSED_SAMPLES = 3
 _NEVER = 1 << 62
 
 
@@ -56,24 +62,28 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
     Raises:
         InvalidSpec: A file has no valid row, or its times do not fit those of the tasks.
     """
+    # Only in tables of one's own does a later file overrule an earlier one.
+    files = name_nodes(sorted(files, key=lambda file: api.natural_sort_key(str(file.table.path) * file.is_complete)))
     report, source = SkippedRows(), join_names(str(file.table.path) for file in files)
+    tasks = tasks_by_name(trace, frozenset(written or ())) if trace else {}
+    for file in files:
+        leave_out_aggregates(file, {*tasks, *(name.partition("_")[2] for name in tasks)})
     names = [
         file.names[place]
         for file in files
         for place in np.unique(file.series[file.table.good | file.has_failed]).tolist()
     ]
-    tasks = tasks_by_name(trace, frozenset(written or ())) if trace else {}
     owners = find_owners(trace, tasks, names) if trace else {name: derive_owner(name) for name in names if name.name}
     coverage, tables = UsageCoverage(files, owners, tasks), [file.table for file in files]
     for file in files:
         coverage.leave_out_strangers(file)
         coverage.check_failed_samples(file)
         _check_task_numbers(file, owners, tasks)
-    files = [file for file in files if file.table.good.any()]
+    all_files, files = files, [file for file in files if file.table.good.any()]
     for table in tables:
         table.report(may_be_empty=bool(files))
         table.doubt_skipped()
-    if empty := join_names(str(table.path) for table in tables if not table.good.any()):
+    if empty := join_names(str(file.table.path) for file in all_files if not (file.table.good.any() or file.node)):
         report.note(f"Files without samples of the workload: {empty}")
     usage, keys = _collect_series(files, owners, report)
     lanes = _assign_lanes(usage, keys)
@@ -90,13 +100,105 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
     check_times(replace(trace, at=trace.at + start, usage=usage, curve=curve), source, report)
     if trace.usage:
         report.note(f"{source} replaces the usage that the workload had")
+    trace = replace(trace, usage=usage, curve=curve)
+    trace, places = with_start(trace, all_files, _find_sightings(files, owners, lanes, tasks), report)
+    trace = _with_others(trace, all_files, owners, places)
+    trace = replace(trace, usage=keep_measured_time(trace, all_files, start, report))
+    _report_others(trace, all_files, owners, report)
     # The reader of a folder may have failed on a file that now has its settings.
     about, own = dict(trace.about), tuple(f"{table.path}:" for table in tables)
     kept = {key: [text for text in about.pop(key, ()) if not text.startswith(own)] for key in ("notes", "doubts")}
     about |= merge_reports((about | kept, *(table.left_out.about() for table in tables), report.about()))
     about[UNIT_ADVICE] = next(filter(None, (file.unit_advice for file in files)), "")
-    usage = usage.with_window(start, usage.end + 1) if start or usage.at[0] < 0 else usage
-    return replace(trace, usage=usage, curve=curve, about=about)
+    return replace(trace, about=about)
+
+
+def _to_key(name: SeriesName, owner: SeriesOwner) -> _SeriesKey:
+    return _SeriesKey(owner.service, "" if name.task else owner.replica + name.instance, name.task, name.part)
+
+
+def _find_number(key: _SeriesKey, lanes: Mapping[str, Mapping[str, int]], tasks: Mapping[str, Sequence[int]]) -> int:
+    """Return the number of a series' task in its service, from 1; 0 if it is about all."""
+    return lanes[key.service][key.replica] % len(tasks[key.service]) + 1 if key.replica else key.task
+
+
+def _find_sightings(
+    files: Sequence[UsageSamples],
+    owners: Mapping[SeriesName, SeriesOwner],
+    lanes: Mapping[str, Mapping[str, int]],
+    tasks: Mapping[str, Sequence[int]],
+) -> dict[int, list[Sighting]]:
+    """Return {task: the last samples of its containers}. A series about several tasks is none of them."""
+    found: dict[int, list[Sighting]] = {}
+    for at, name in chain.from_iterable(map(list_sightings, files)):
+        key = _to_key(name, owners[name])
+        number, own = _find_number(key, lanes, tasks), tasks[key.service]
+        if number or len(own) == 1:
+            found.setdefault(own[max(number, 1) - 1], []).append(Sighting(at, name, key.replica))
+    return found
+
+
+def _find_others(file: UsageSamples, owners: Mapping[SeriesName, SeriesOwner]) -> NDArray[np.bool_]:
+    """Return for each row whether it is a sample of a container that is no task."""
+    return np.array([name not in owners for name in file.names], np.bool_)[file.series] & file.measured
+
+
+def _with_others(
+    trace: Trace, files: Sequence[UsageSamples], owners: Mapping[SeriesName, SeriesOwner], places: Mapping[str, int]
+) -> Trace:
+    """Return the trace with a curve for the other containers of each node. `places`: as from `with_start`."""
+    masks = [_find_others(file, owners) for file in files]
+    files, masks = list(compress(files, map(np.any, masks))), [mask for mask in masks if mask.any()]
+    if not files:
+        return trace
+    assert trace.usage is not None, "the tasks have got theirs"
+    names: dict[SeriesName, int] = {}
+    columns = []
+    for file, mask in zip(files, masks, strict=True):
+        curves = np.array([-1 if name in owners else names.setdefault(name, len(names)) for name in file.names])
+        columns.append((file.at[mask], curves[file.series[mask]].astype(np.int32), file.amounts[:, mask]))
+    steps = [file.every or build_curves(*own).step for file, own in zip(files, columns, strict=True)]
+    is_replica = np.array([bool(derive_owner(name).replica) for name in names])
+    of_names, nodes = factorize(places.get(name.node, NO_NODE) for name in names)
+    first = count_curves(trace.usage, trace.curve)
+    others = _with_stops(files, columns, steps, is_replica, trace.usage.end).with_sums(of_names)
+    usage = build_curves(
+        np.append(trace.usage.at, others.at),
+        np.append(trace.usage.curve, others.curve + first),
+        np.hstack([trace.usage.amounts, others.amounts]),
+        trace.usage.end,
+    )
+    start = replace(
+        trace.start or TraceStart(names=(), source="the samples"),
+        others=tuple((node, first + place) for place, node in enumerate(nodes)),
+        without_others=_describe_skip(files[0], names, owners),
+    )
+    # The usage begins and ends with that of the tasks.
+    kept = usage.at < max(trace.usage.end, trace.usage.at[-1] + 1)
+    usage = UsageCurves(usage.at[kept].clip(trace.usage.at[0]), usage.curve[kept], usage.amounts[:, kept], usage.end)
+    present = set(np.unique(usage.curve).tolist())
+    return replace(
+        trace, usage=usage, start=replace(start, others=tuple(one for one in start.others if one[1] in present))
+    )
+
+
+def _describe_skip(file: UsageSamples, others: Iterable[SeriesName], owned: Iterable[SeriesName]) -> str:
+    """Return the file with the setting that leaves out the other containers."""
+    stems = sorted({re.split(r"(?<=\w)[._-]", name.name.lower())[0] for name in others})
+    is_exact = len(stems) <= LISTED_IN_NOTE and not any(name.name.lower().startswith(tuple(stems)) for name in owned)
+    patterns = ",".join(f"{stem}*" for stem in stems) if is_exact else "NAME,NAME*"
+    return f"'{file.table.path}?skip={file.table.headers.get('service', 'COLUMN')}:{patterns}'"
+
+
+def _report_others(
+    trace: Trace, files: Sequence[UsageSamples], owners: Mapping[SeriesName, SeriesOwner], report: SkippedRows
+) -> None:
+    if trace.start and trace.start.others and trace.usage:
+        curves = [curve for _, curve in trace.start.others]
+        load = trace.usage.find_means(max(curves) + 1)[:, curves].sum(axis=1).tolist()
+        rows = ((file, np.unique(file.series[_find_others(file, owners)]).tolist()) for file in files)
+        names = join_names(derive_owner(file.names[place]).service for file, own in rows for place in own)
+        report.note(f"Other containers, which belong to no service, use {describe_load(load)} on average: {names}")
 
 
 def _check_task_numbers(
@@ -121,9 +223,7 @@ def _collect_series(
         good, places = file.table.good, np.zeros(len(file.names), np.int32)
         for place in np.unique(file.series[good]).tolist():
             name = file.names[place]
-            service, replica = owners[name]
-            key = _SeriesKey(service, "" if name.task else replica + name.instance, name.task, name.part)
-            places[place] = keys.setdefault(key, len(keys))
+            places[place] = keys.setdefault(_to_key(name, owners[name]), len(keys))
         columns.append((file.at[good], places[file.series[good]], file.amounts[:, good]))
         own = build_curves(*columns[-1])
         step = file.every or own.step
@@ -134,16 +234,28 @@ def _collect_series(
     sizes = [len(own[0]) for own in columns]
     _doubt_namesakes(files, np.repeat(np.arange(len(files)), sizes), at, curve, amounts, report)
     _doubt_separate_times(files, [own[1] for own in columns], max(steps), report)
-    pauses = np.split(_find_pauses(at, curve), np.cumsum(sizes)[:-1])
-    is_replica = np.array([bool(key.replica) for key in keys])
+    return _with_stops(files, columns, steps, np.array([bool(key.replica) for key in keys]), end), list(keys)
+
+
+def _with_stops(
+    files: Sequence[UsageSamples],
+    rows: Sequence[tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int64]]],
+    steps: Sequence[int],
+    is_replica: NDArray[np.bool_],
+    end: int,
+) -> UsageCurves:
+    """Return the curves of the times, curves and amounts of each file, with zeros where a container has stopped."""
+    columns = list(rows)
+    at, curve, amounts = (np.concatenate(column, axis=-1) for column in zip(*rows, strict=True))
+    pauses = np.split(_find_pauses(at, curve), np.cumsum([len(own[0]) for own in rows])[:-1])
     zeros = np.array([np.where(np.bincount(curve, row != UNCHANGED), 0, UNCHANGED) for row in amounts])
-    for file, step, pause, (times, curves, _) in zip(files, steps, pauses, columns.copy(), strict=True):
-        missed = np.append(file.rounds, _NEVER)[file.rounds.searchsorted(times + _MISSED_SAMPLES * step)]
+    for file, step, pause, (times, curves, _) in zip(files, steps, pauses, rows, strict=True):
+        missed = np.append(file.rounds, _NEVER)[file.rounds.searchsorted(times + MISSED_SAMPLES * step)]
         may_stop = (is_replica[curves] | file.is_complete) & (step > 0)
         gone = may_stop & (missed < _NEVER) & (missed - times + step // 2 < pause)
         columns.append((times[gone] + step, curves[gone], zeros[:, curves[gone]]))
     at, curve, amounts = (np.concatenate(column, axis=-1) for column in zip(*columns, strict=True))
-    return build_curves(at, curve, amounts, end), list(keys)
+    return build_curves(at, curve, amounts, end)
 
 
 def _find_pauses(at: NDArray[np.int64], curve: NDArray[np.int32]) -> NDArray[np.int64]:
@@ -152,7 +264,7 @@ def _find_pauses(at: NDArray[np.int64], curve: NDArray[np.int32]) -> NDArray[np.
     pauses[order[:-1]] = np.where(np.diff(curve[order]) == 0, np.diff(at[order]), _NEVER)
     pace = np.full(curve.max() + 1, _NEVER)
     np.minimum.at(pace, curve[pauses > 0], pauses[pauses > 0])
-    return np.where((pauses == _NEVER) | (pauses // _MISSED_SAMPLES >= pace[curve]), pauses, 0)
+    return np.where((pauses == _NEVER) | (pauses // MISSED_SAMPLES >= pace[curve]), pauses, 0)
 
 
 def _doubt_namesakes(
@@ -196,7 +308,7 @@ def _doubt_separate_times(
     latest = files[order[0]]
     for number, file in enumerate(files[place] for place in order):
         pause = int(file.rounds[0] - latest.rounds[-1])
-        if pause > _MISSED_SAMPLES * step > 0 and set(chain(*measured[:number])).isdisjoint(chain(*measured[number:])):
+        if pause > MISSED_SAMPLES * step > 0 and set(chain(*measured[:number])).isdisjoint(chain(*measured[number:])):
             report.doubt(
                 f"{file.table.path} begins {api.format_duration(pause)} after the end of {latest.table.path}, wanted: "
                 "the same period; if the time zones differ, add a setting such as ?shift=-2h"
@@ -287,10 +399,7 @@ def _assign_curves(
     keys: Sequence[_SeriesKey], lanes: Mapping[str, Mapping[str, int]], tasks: Mapping[str, list[int]], count: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
     """Return the curve of each series and that of each task. The series of one curve add up."""
-    of_series, targets = factorize(
-        (lanes[key.service][key.replica] % len(tasks[key.service]) + 1 if key.replica else key.task, key.service)
-        for key in keys
-    )
+    of_series, targets = factorize((_find_number(key, lanes, tasks), key.service) for key in keys)
     curve = np.full(count, NO_CURVE, np.int32)
     for (number, service), place in sorted((target, place) for place, target in enumerate(targets)):
         curve[tasks[service][number - 1] if number else tasks[service]] = place

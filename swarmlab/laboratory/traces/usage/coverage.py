@@ -36,14 +36,14 @@ class UsageCoverage:
                     measured.update(tasks.get(service, ()))
 
     def leave_out_strangers(self, file: UsageSamples) -> None:
-        """Leave out the rows that are about no task. Add a doubt if a service lacks what they measure."""
+        """Leave out the rows that are about no task, which stay `measured`. Add a doubt if a service lacks samples."""
         table = file.table
         is_foreign = np.array([name not in self._owners for name in file.names], np.bool_)[file.series] & table.good
         if not is_foreign.any():
             return
         seen = join_names(repr(file.names[place].name) for place in np.unique(file.series[is_foreign]).tolist())
         is_given = (file.amounts[:, is_foreign] != UNCHANGED).any(axis=1)
-        if table.headers.get("at") == "at" and not file.is_complete:  # Here an empty cell means the reservation.
+        if file.is_own_table:  # Here an empty cell means the reservation.
             is_given[:] = True
             measured = set.union(*self._measured)
         else:
@@ -51,9 +51,10 @@ class UsageCoverage:
         lacking = join_names(
             name for name, own in self._tasks.items() if own[0] not in measured and self._is_needed(name)
         )
-        table.leave_out(
-            is_foreign, f"service is {seen}, wanted: a service such as {lacking or join_names(self._tasks)}"
-        )
+        if lacking or not any(self._measured):
+            wanted = lacking or join_names(self._tasks)
+            table.leave_out(is_foreign, f"service is {seen}, wanted: a service such as {wanted}")
+        table.good[is_foreign] = False
         if lacking:
             resource = "" if is_given.all() else f" of {_RESOURCES[int(is_given.argmax())]}"
             table.left_out.doubt(

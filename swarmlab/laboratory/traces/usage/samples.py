@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.laboratory.traces.cells import (
+    CPU_UNITS,
     EMPTY,
     LEAST_BYTES,
     CellError,
@@ -22,19 +23,21 @@ from swarmlab.laboratory.traces.cells import (
     parse_time,
 )
 from swarmlab.laboratory.traces.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.log_times import LATEST_START
 from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.task_table import TIME_WANTED
 from swarmlab.laboratory.traces.text_files import read_text
-from swarmlab.laboratory.traces.trace import factorize
-from swarmlab.laboratory.traces.usage.command_log import CommandLog
+from swarmlab.laboratory.traces.trace import SkippedRows, factorize, join_names
+from swarmlab.laboratory.traces.usage.command_log import RANDOM_LETTER, CommandLog
 from swarmlab.laboratory.traces.usage.series import (
-    INSTANCE,
+    TASK_NAME,
     VALUE,
     convert_bitbrains,
     is_bitbrains,
     is_prometheus,
     read_prometheus,
     stack_columns,
+    to_bytes,
 )
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
@@ -43,7 +46,7 @@ USAGE_COLUMNS = ("at", "service", "task", "cpus", "memory")
 USAGE_NAMES = {
     "at": (
         *("time", "timestamp", "datetime", "date", "ts", "epoch", "unixtime", "timestamputc", "timeutc", "tsutc"),
-        *("timestampiso", "elapsed", "t"),
+        *("timestampiso", "unixtimestamp", "elapsed", "t"),
     ),
     "service": (
         *("servicename", "kind", "pod", "podname", "name", "job", "jobid", "taskname", "containername", "container"),
@@ -56,13 +59,20 @@ USAGE_NAMES = {
         *("memusagelimit", "memoryusagelimit", "memoryworkingset", "ramusage"),
     ),
     "namespace": (),
+    "node": ("nodename", "hostname", "host", "instance", "machine"),
     # One of the containers of a pod or service.
     "part": ("containername", "container", "name"),
 }
+#: A container has stopped, or a collector has paused, if so many samples are missing.
+MISSED_SAMPLES = 3
 #: Docker prints dashes for a container that starts or stops.
 _EMPTY = EMPTY | {"-", "--", "undefined"}
+#: A log that begins with so many times and nothing else is one of usage.
+_IDLE_LINES = 1000
 _PLAIN = re.compile(r"[0-9][0-9.,]*(?:[eE][+-]?[0-9]+)?")
 _CPU_UNIT = re.compile(r"(.*[0-9]) ?(%|[num]|cores)")
+_TIME_WORD = re.compile(r"time|date|epoch|unix|when|utc|(^|_)(at|ts)(_|$)")
+_POD_NAME = re.compile(rf".+-{RANDOM_LETTER}{{5}}")
 _HEADER_WORD = re.compile(r"(?i)cpu|mem|cores|(?<![a-z])(time|timestamp|at|service)(?![a-z])")
 
 
@@ -77,6 +87,8 @@ class SeriesName(NamedTuple):
     task: int
     #: The machine, if containers on several have this name.
     instance: str
+    #: Where it ran, if that is known.
+    node: str = ""
 
 
 class UsageSamples(NamedTuple):
@@ -99,12 +111,39 @@ class UsageSamples(NamedTuple):
     is_complete: bool
     #: For each row, whether a collector lists its container without any value.
     has_failed: NDArray[np.bool_]
+    #: For each row, whether it is a sample of a container, even of one that is no task.
+    measured: NDArray[np.bool_]
+    #: Whether it is a log of `docker stats`, which sees only the containers of one node.
+    is_of_one_engine: bool
+    #: The node of all rows, if that is known.
+    node: str = ""
+
+    @property
+    def is_own_table(self) -> bool:
+        """Whether it has the form that swarmlab writes."""
+        return self.table.headers.get("at") == "at" and not self.is_complete
+
+    @property
+    def holds_values(self) -> bool:
+        """Whether the user wants each sample to hold until the next one, however late that is."""
+        return self.table.settings.options.get("gaps") == "hold"
+
+    def on_node(self, node: str) -> "UsageSamples":
+        """Return the samples, all on this node."""
+        return self._replace(node=node, names=[name._replace(node=node) for name in self.names])
 
 
 def has_usage_columns(start: str, *columns: str) -> bool:
     """Return whether a file that begins with this text has these columns of usage."""
     text = "".join(CommandLog(partial(_is_header, NO_SETTINGS))(io.StringIO(start, newline=""))).lstrip("\n")
     return has_columns(text, columns, ColumnNames(USAGE_NAMES))
+
+
+def has_only_times(start: str) -> bool:
+    """Return whether a file that begins with this text is the log of an idle node, in a format without a header."""
+    log = CommandLog(partial(_is_header, NO_SETTINGS))
+    lines = start.splitlines()[:_IDLE_LINES]
+    return not "".join(log(lines)).strip() and bool(log.times)
 
 
 def _is_header(settings: TableSettings, line: str) -> bool:
@@ -121,6 +160,8 @@ def read_samples(path: Path, settings: TableSettings = NO_SETTINGS) -> UsageSamp
     """
     if settings.share < 1 or settings.split:
         raise api.InvalidSpec(f"{path}?{settings.text}: the settings per and thin are for tasks, and this is usage")
+    if settings.options.get("gaps", "cut") not in ("cut", "hold"):
+        raise api.InvalidSpec(f"{path}: gaps={settings.options['gaps']}, wanted: gaps=cut or gaps=hold")
     log = CommandLog(partial(_is_header, settings))
     table = _open_table(path, settings, log)
     _check_columns(table)
@@ -131,15 +172,16 @@ def read_samples(path: Path, settings: TableSettings = NO_SETTINGS) -> UsageSamp
     has_parts = table.headers.get("service", "").startswith(("pod", "service"))
     parts = table.texts("part") if has_parts else [""] * len(table)
     series, keys = factorize(
-        zip(table.texts("service"), table.texts("namespace"), parts, numbers, table.texts(INSTANCE), strict=True)
+        zip(table.texts("service"), table.texts("namespace"), parts, numbers, table.texts("node"), strict=True)
     )
     if every := _read_duration(table, "every"):
-        at = _count_rounds(series) * every
+        at = _count_rounds(series, table) * every
     else:
         at = table.read_times("at", parse_instant, TIME_WANTED)
     advice = _check_units(table)
     cpus = table.read_amounts("cpus", _parse_cpu, "a number of CPUs, 0 or more")
-    memory = table.read_amounts("memory", _parse_memory, "a size such as 2GiB, 0 or more")
+    parse_memory = partial(_parse_memory, is_series=VALUE in table.headers.values())
+    memory = table.read_amounts("memory", parse_memory, "a size such as 2GiB, 0 or more")
     amounts = np.array([cpus, memory], np.int64)
     is_blank = (amounts == UNCHANGED).all(axis=0) & table.good
     table.leave_out(is_blank, "they have neither cpus nor memory")
@@ -149,13 +191,70 @@ def read_samples(path: Path, settings: TableSettings = NO_SETTINGS) -> UsageSamp
         if len(table) and column in table and (own == UNCHANGED).all() and table.headers.get("at") != "at":
             header = table.headers[column]
             table.left_out.doubt(f"{path}: the column {header} has no values; to do without, add ?ignore={header}")
-    names = [SeriesName(*key) for key in keys]
+    names = _name_series(keys, table)
     rounds = np.union1d(at[table.good], _read_empty_rounds(table, () if every else log.times.values()))
     is_complete = bool(every or log.times) or VALUE in table.headers.values() or _is_docker_stats(table)
     shift = _read_duration(table, "shift")
-    return UsageSamples(
-        table, at + shift, series, names, amounts, every, advice, rounds + shift, is_complete, is_blank & is_complete
+    found = UsageSamples(
+        table,
+        at + shift,
+        series,
+        names,
+        amounts,
+        every,
+        advice,
+        rounds + shift,
+        is_complete,
+        has_failed=is_blank & is_complete,
+        measured=table.good.copy(),
+        is_of_one_engine=_is_of_one_engine(table, names),
     )
+    return _with_chosen_machines(found)
+
+
+def _name_series(keys: Sequence[tuple[str, str, str, int, str]], table: TextTable) -> list[SeriesName]:
+    """Return the names. One that is on several nodes is that of several containers, unless it is a pod or a task."""
+    nodes: dict[tuple[str, str], set[str]] = {}
+    for name, namespace, *_, node in keys:
+        nodes.setdefault((name, namespace), set()).add(node)
+    has_pods = table.headers.get("service", "").startswith("pod") or bool(table.about.get("has_pods"))
+    names = []
+    for name, namespace, part, task, node in keys:
+        is_unique = len(nodes[name, namespace]) == 1 or has_pods or TASK_NAME.fullmatch(name)
+        names.append(SeriesName(name, namespace, part, task, "" if is_unique else node, node))
+    return names
+
+
+def _is_of_one_engine(table: TextTable, names: Sequence[SeriesName]) -> bool:
+    if VALUE in table.headers.values() or any(name.node or name.namespace for name in names):
+        return False
+    if not names or _is_docker_stats(table):
+        return True
+    if "service" not in table.headers or table.headers.get("at") == "at":
+        return False
+    if any(TASK_NAME.fullmatch(name.name) for name in names):
+        return True
+    is_percent = CPU_UNITS.get(table.units.get("cpus", ("", ""))[0]) == CPU_UNITS["%"] or "%" in table.peek("cpus")[0]
+    return is_percent and not any(_POD_NAME.fullmatch(name.name) for name in names)
+
+
+def _with_chosen_machines(file: UsageSamples) -> UsageSamples:
+    """Apply the setting `machine`: NAME for the whole file, or NODE:NAME,... for the nodes in it."""
+    text, nodes = file.table.settings.options.get("machine"), {name.node for name in file.names}
+    if text is None:
+        return file
+    if text and ":" not in text and "," not in text and len(nodes) < 2:
+        return file.on_node(text)
+    spellings = {node.rpartition(":")[0]: node for node in sorted(nodes)} | {node: node for node in nodes}
+    chosen = {}
+    for part in text.split(","):
+        node, _, machine = part.strip().rpartition(":")
+        if not node or not machine or node not in spellings:
+            known = join_names(sorted(nodes - {""}))
+            wanted = f"NODE:NAME,... with nodes such as {known}" if known else "the name of one machine"
+            raise api.InvalidSpec(f"{file.table.path}: machine={text}, wanted: {wanted}")
+        chosen[spellings[node]] = machine
+    return file._replace(names=[name._replace(node=chosen.get(name.node, name.node)) for name in file.names])
 
 
 def _read_empty_rounds(table: TextTable, times: Iterable[str]) -> NDArray[np.int64]:
@@ -174,6 +273,9 @@ def _open_table(path: Path, settings: TableSettings, log: CommandLog) -> TextTab
     start = read_text(path, START)
     if is_prometheus(start):
         return read_prometheus(path, read_text(path), settings)
+    if has_only_times(start) and not "".join(log(read_text(path).splitlines())).strip():
+        return TextTable(path, {"service": [], "cpus": [], "at": []}, (), SkippedRows(), settings)
+    log.times = {}
     if '"cpu_stats"' in start:
         raise api.InvalidSpec(f"{path}: raw counters of Docker's API, wanted: the output of docker stats")
     names, is_header = ColumnNames(USAGE_NAMES, settings.columns, settings.ignored), partial(_is_header, settings)
@@ -190,6 +292,8 @@ def _open_table(path: Path, settings: TableSettings, log: CommandLog) -> TextTab
         table.add_column("at", log.times_of(table.lines))
     elif table.headers.get("at") == "time" and "date" in table and re.match(r"[0-9]+:", "".join(table.peek("at")[:1])):
         table.add_column("at", list(map(" ".join, zip(table.texts("date"), table.texts("at"), strict=True))))
+    elif "at" not in table and "every" not in settings.options and (column := _find_dates(table)):
+        table.use_columns(at=column)
     if is_bitbrains(start):
         convert_bitbrains(table)
     elif "service" not in table and "task" in table:
@@ -198,6 +302,22 @@ def _open_table(path: Path, settings: TableSettings, log: CommandLog) -> TextTab
     elif "at" in table and not any(column in table for column in ("service", "cpus", "memory")):
         return stack_columns(table)
     return table
+
+
+def _find_dates(table: TextTable) -> str:
+    """Return an unused column whose header is about time and whose cells are dates, unless it has one for each name."""
+    for column, header in table.unused_columns.items():
+        cells = table.peek(column)
+        if column.endswith("(ignored)") or not _TIME_WORD.search(header) or not cells:
+            continue
+        try:
+            is_date = parse_instant(table.plain(cells[0])) >= LATEST_START
+        except (ValueError, api.InvalidSpec):
+            continue
+        names = table.peek("service")
+        if is_date and len(set(zip(names, cells, strict=True))) > len(set(names)):
+            return column
+    return ""
 
 
 def _check_columns(table: TextTable) -> None:
@@ -236,8 +356,17 @@ def _read_duration(table: TextTable, setting: str) -> int:
     return duration
 
 
-def _count_rounds(series: NDArray[np.int32]) -> NDArray[np.int64]:
-    """Return the number of each row's round of samples. The next round begins where a name is repeated."""
+def _count_rounds(series: NDArray[np.int32], table: TextTable) -> NDArray[np.int64]:
+    """Return the number of each row's round of samples.
+
+    The next round begins where a name is repeated. If the rows are sorted by name, each name begins in the first one.
+    """
+    firsts = np.flatnonzero(np.diff(series, prepend=-1))
+    if 1 < len(firsts) == series.max(initial=0) + 1 and len(firsts) < len(series):
+        lengths = np.diff(firsts, append=len(series))
+        if lengths.min() < lengths.max():
+            table.remark("the rows are sorted by name and have no times, so all names begin at the same time")
+        return np.arange(len(series)) - np.repeat(firsts, lengths)
     latest: dict[int, int] = {}
     rounds, number = [], 0
     for own in series.tolist():
@@ -294,8 +423,10 @@ def _parse_cpu(cell: str, unit: str) -> int:
     return _check_amount(parse_cpu(own[1], own[2]) if own else parse_cpu(cell, unit))
 
 
-def _parse_memory(cell: str, unit: str) -> int:
+def _parse_memory(cell: str, unit: str, *, is_series: bool) -> int:
     used = cell if cell.lower() in _EMPTY else cell.partition("/")[0].strip()
+    if is_series or "/" in cell:
+        used = to_bytes(used)
     if used.endswith("%"):
         raise CellError("a size such as 2GiB, since a percentage does not say of what")
     return UNCHANGED if used.lower() in _EMPTY else _check_amount(parse_size(used, unit))

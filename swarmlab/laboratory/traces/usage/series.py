@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -17,25 +18,33 @@ from swarmlab.laboratory.traces.trace import SkippedRows
 
 #: Stands for the numbers of all series in a setting: `cpus=value:%`.
 VALUE = "value"
-#: The column with the machine of a container whose name is on several. No header becomes this name.
-INSTANCE = "Instance"
+#: Labels that name the node of a series, the most readable one first.
+_NODE_LABELS = (
+    *("node", "node_name", "nodename", "kubernetes_io_hostname", "kubernetes_node", "hostname", "host", "instance"),
+    "container_label_com_docker_swarm_node_id",
+)
 #: Labels that name a task or its service, the most exact one first.
 _NAME_LABELS = (
     *("pod", "pod_name", "container_label_com_docker_swarm_task_name", "name", "task", "container_name", "container"),
     *("container_label_com_docker_swarm_service_name", "container_label_com_docker_compose_service"),
     *("service_name", "service"),
 )
+#: Beside series with a more exact label, one that has only these is about many containers, or about its exporter.
+_GROUP_LABELS = _NAME_LABELS[7:]
 _LABEL = re.compile(r'(\w+)="([^"]*)"')
 _WORDS = {"cpus": re.compile("cpu|cores"), "memory": re.compile(r"mem|(?<![a-z])(ram|rss)(?![a-z])")}
 #: A resource in a legend such as `web - CPU`.
 _IN_LEGEND = re.compile(r"^(cpu|mem|memory)(?: usage)?:? [ -]*|[ :-]* (cpu|mem|memory)(?: usage)?$", re.IGNORECASE)
 _NO_USAGE = re.compile("limit|request|reserv|_spec_|throttled|periods|fail")
 _SIZE = re.compile(r"[0-9] ?([kKMGT]i?B|[KMGT]i|B)$")
-_COLUMNS = ("at", "service", "namespace", "part", INSTANCE, "cpus", "memory")
+_DECIMAL_SIZE = re.compile(r"([0-9]+(?:\.[0-9]+)?) ?([kKMGT])B")
+_COLUMNS = ("at", "service", "namespace", "part", "node", "cpus", "memory")
 #: The name of a swarm's task is unique among all machines, like that of a pod.
-_TASK_NAME = re.compile(r".+\.\w+\.\w+")
+TASK_NAME = re.compile(r".+\.\w+\.\w+")
+#: A legend may be the path of a control group.
+_CGROUP = re.compile(r"/|/(docker|kubepods|\w+\.slice|init\.scope)(/.*)?")
 #: A series does not exist at such a time. NaN is a sample that has failed.
-_ABSENT = EMPTY - {"nan"}
+_ABSENT = EMPTY - {"nan"} | {"undefined"}
 
 
 class UsageSeries(NamedTuple):
@@ -115,6 +124,12 @@ def stack_columns(table: TextTable) -> TextTable:
     return _to_table(table, series, "")
 
 
+def to_bytes(size: str) -> str:
+    """Return a size in kB, MB, GB or TB as bytes, and any other as it is. Grafana and Podman count these by 1000."""
+    found = _DECIMAL_SIZE.fullmatch(size)
+    return f"{round(Decimal(found[1]) * 1000 ** ('KMGT'.index(found[2].upper()) + 1))}B" if found else size
+
+
 def _parse_legend(legend: str) -> dict[str, str]:
     if labels := dict(_LABEL.findall(legend)):
         return {"__name__": legend.partition("{")[0], **labels}
@@ -126,30 +141,27 @@ def _to_table(source: TextTable, series: Sequence[UsageSeries], usual: str) -> T
     """Return the samples of the series. `usual` is the resource of those that show none."""
     rows: list[tuple[str, ...]] = []
     lines: list[int] = []
-    # cAdvisor reports a pod as a whole, too.
-    divided = {one.labels.get("pod") for one in series if one.labels.get("container", "POD") not in ("", "POD")}
-    instances: dict[str, set[str]] = {}
-    for one in series:
-        instances.setdefault(_find_name(one.labels), set()).add(one.labels.get("instance", ""))
+    series = _without_parents(series)
+    # A label with one value is that of a proxy or of the cluster, if another one has several.
+    node_label = max(_NODE_LABELS, key=lambda key: min(len({one.labels.get(key) for one in series} - {None, ""}), 2))
+    has_containers = any(one.labels.get(key) for one in series for key in _NAME_LABELS if key not in _GROUP_LABELS)
     for one in series:
         labels = one.labels
-        if "pod" in labels and labels["pod"] in divided and not labels.get("container"):
-            continue
-        name = _find_name(labels)
+        name = _find_name(labels, has_containers=has_containers)
         if not name:
-            source.left_out.note(f"{source.path}: series without a label name, pod or service are left out")
+            source.left_out.note(f"{source.path}: series that name no container or pod, such as sums, are left out")
         elif samples := [row for row in zip(one.times, one.values, one.lines, strict=True) if row[1] not in _ABSENT]:
             is_cpu = _find_resource(source, one, usual) == "cpus"
-            key = name, labels.get("namespace", ""), labels.get("container", "") + labels.get("cpu", "")
-            is_unique = len(instances[name]) == 1 or "pod" in labels or _TASK_NAME.fullmatch(name)
-            instance = "" if is_unique else labels.get("instance", "")
-            rows += [(at, *key, instance, value * is_cpu, value * (not is_cpu)) for at, value, _ in samples]
+            key = name, labels.get("namespace", ""), _find_part(labels)[1] + labels.get("cpu", "")
+            node = labels.get(node_label, "")
+            rows += [(at, *key, node, value * is_cpu, value * (not is_cpu)) for at, value, _ in samples]
             lines += [line for *_, line in samples]
     if not rows:
         raise api.InvalidSpec(f"{source.path}: no series has samples and a name, wanted: a label name, pod or service")
     columns = {name: cells for name, cells in zip(_COLUMNS, zip(*rows, strict=True), strict=True) if any(cells)}
     table = source.with_rows(columns, lines)
     table.headers |= {name: VALUE for name in _WORDS if name in table}
+    table.about["has_pods"] = any(_find_part(one.labels)[0] for one in series)
     table.units = {"at": source.units.get("at", ("", ""))}
     if all("_bytes" in one.labels.get("__name__", "") for one in series):
         table.units["memory"] = "b", ""
@@ -157,14 +169,39 @@ def _to_table(source: TextTable, series: Sequence[UsageSeries], usual: str) -> T
     return table
 
 
-def _find_name(labels: Mapping[str, str]) -> str:
-    own = [value for key, value in labels.items() if key != "__name__" and not _is_cgroup(key, value)]
-    return next(filter(None, map(labels.get, _NAME_LABELS)), own[0] if len(own) == 1 else "")
+def _find_part(labels: Mapping[str, str]) -> tuple[str, str]:
+    """Return the pod of a series, and its container. Early versions of Kubernetes have the longer labels."""
+    if "pod_name" in labels and "pod" not in labels:
+        return labels["pod_name"], labels.get("container_name", "")
+    return labels.get("pod", ""), labels.get("container", "")
 
 
-def _is_cgroup(label: str, value: str) -> bool:
-    """CAdvisor also reports the groups above the containers, whose sums would count twice."""
-    return label == "id" and value.startswith("/")
+def _without_parents(series: Sequence[UsageSeries]) -> list[UsageSeries]:
+    """Leave out a pod as a whole if its containers have series, and all cores together if each has one."""
+
+    def find_pod(labels: Mapping[str, str]) -> tuple[str, str, bool]:
+        return labels.get("namespace", ""), _find_part(labels)[0], "cpu" in labels.get("__name__", "")
+
+    divided = {find_pod(one.labels) for one in series if _find_part(one.labels)[1] not in ("", "POD")}
+    has_cores = any(one.labels.get("cpu", "total") != "total" for one in series)
+    found = []
+    for one in series:
+        pod, container = _find_part(one.labels)
+        is_whole_pod = pod and not container and find_pod(one.labels) in divided
+        if not is_whole_pod and not (has_cores and one.labels.get("cpu") == "total"):
+            found.append(one)
+    return found
+
+
+def _find_name(labels: Mapping[str, str], *, has_containers: bool) -> str:
+    """Return the name of a series; nothing for a sum, or for a control group above the containers."""
+    name = next((labels[key] for key in _NAME_LABELS if labels.get(key) and key not in _GROUP_LABELS), "")
+    if _CGROUP.fullmatch(name):
+        return ""
+    if name or has_containers or labels.get("id", "").startswith("/"):
+        return name
+    own = [value for key, value in labels.items() if key != "__name__"]
+    return next(filter(None, map(labels.get, _GROUP_LABELS)), own[0] if len(own) == 1 else "")
 
 
 def _find_resource(source: TextTable, series: UsageSeries, usual: str) -> str:

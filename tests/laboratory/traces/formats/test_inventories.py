@@ -79,7 +79,7 @@ def test_pods_become_services_and_tasks(tmp_path: Path) -> None:
     assert [(machine.name, machine.resources, machine.labels["zone"]) for machine in trace.machines] == [
         ("n1", Resources(3_920_000_000, 16 * GIB), "a")
     ]
-    assert trace.about["notes"] == ["pods left out that have ended: 1", "running pods that are placed again: 3"]
+    assert trace.about["notes"] == ["pods left out that have ended: 1"]
 
 
 def test_pods_of_a_node_return_there_before_others_arrive(tmp_path: Path) -> None:

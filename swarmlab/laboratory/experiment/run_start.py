@@ -1,0 +1,129 @@
+"""Decides whether a run begins with the placement that its input shows, and describes its start and its end."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import find_settings
+from swarmlab.framework.store import Snapshot
+from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins
+from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.sources import has_failures
+from swarmlab.laboratory.traces.start_nodes import REDEPLOY
+from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, amounts, join_names
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.loading import to_plugin_name
+from swarmlab.plugin.hosting.usage_history import slot_key
+from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
+
+#: First words of the notes about the start and about the end of a run.
+START_NOTE, END_NOTE = "The start is ", "Tasks on each node at the end"
+#: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
+SETTLING = api.HOUR
+#: Most nodes that a note lists.
+_LISTED = 12
+#: A run says little if this share of the reserved CPU or memory has no node.
+_MOST_LOAD_LOST = 0.25
+
+
+def is_static(run: Run, trace: Trace) -> bool:
+    """Return whether nothing arrives, ends or fails after the start, at any seed."""
+    if not len(trace) or (trace.start and trace.start.has_newcomers):
+        return False
+    if any(event.at for event in trace.events) or has_failures(run.workload) or has_failures(run.cluster):
+        return False
+    return bool(trace.at[-1] < 2 * api.SECOND and (trace.lifetime == ENDLESS).all())
+
+
+def keeps_nodes(run: Run, trace: Trace, host: Host) -> bool:
+    """Return whether the tasks begin on the nodes that the trace names. See `Run.start`."""
+    if trace.start is None or run.start == "empty":
+        return False
+    if run.start == "input" or not is_static(run, trace):
+        return True
+    if run.start == "events":
+        return False
+    has_own_rules = not set(list_placing_plugins(host)).isdisjoint(map(to_plugin_name, run.plugins))
+    return can_move(host, find_settings(run.parameters, host)) or (run.strategy == "spread" and not has_own_rules)
+
+
+def describe_empty_start(run: Run, trace: Trace) -> list[str]:
+    """Return a note if a run leaves out the nodes that its trace names."""
+    if trace.start is None or (trace.node == NO_NODE).all():
+        return []
+    why = "nothing arrives, fails or moves, so a strategy would have no task to place"
+    if run.start == "empty":
+        why = "the version of one arm cannot begin with a placement"
+    return [f"{START_NOTE}an empty cluster, and not the placement in {trace.start.source}: {why}"]
+
+
+def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
+    """Return the note about a start with these tasks."""
+    assert trace.start is not None, "only such a trace has started tasks"
+    counts = _count_started(trace, started)
+    listed = ", ".join(f"{name} {count:,}" for name, count in list(counts.items())[:_LISTED])
+    rest = len(trace) - len(started)
+    return (
+        f"{START_NOTE}the placement in {trace.start.source} ({listed}{', ...' * (len(counts) > _LISTED)})"
+        + f", to which {rest:,} of {len(trace):,} tasks are added" * bool(rest)
+        + f"; {REDEPLOY} begins with empty nodes"
+    )
+
+
+def _count_started(trace: Trace, started: Mapping[int, StartedTask]) -> dict[str, int]:
+    counts = np.bincount(trace.node[list(started)], minlength=len(trace.machines)).tolist()
+    return {machine.name: count for machine, count in zip(trace.machines, counts, strict=True)}
+
+
+def describe_end(trace: Trace, started: Mapping[int, StartedTask], view: Snapshot, *, is_moving: bool) -> str:
+    """Return the note with the tasks of each node now. Of many nodes, it has those that have changed most."""
+    names = {node.id: api.node_name(node) for node in view.nodes()}
+    before, now = _count_started(trace, started), Counter(names.get(task.node_id) for task in _list_present(view))
+    changed = set(sorted(before, key=lambda name: -abs(now[name] - before[name]))[:_LISTED])
+    listed = ", ".join(f"{name} {now[name]:,}" for name in before if name in changed)
+    return (
+        f"{END_NOTE}: {listed}"
+        + f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
+        * (len(before) > _LISTED)
+        + ". Tasks still move then, so the run is too short to show where they stay" * is_moving
+    )
+
+
+def _list_present(view: Snapshot) -> Sequence[api.Task]:
+    """Return the tasks that run or are to run. A replica that is being moved counts once."""
+    slots: dict[str, api.Task] = {}
+    for task in sorted(view.tasks(), key=age_key):
+        if is_live(task) and not has_stopped(task):
+            slots.setdefault(slot_key(task), task)
+    return list(slots.values())
+
+
+def describe_placeless(trace: Trace, view: Snapshot, rejected: int) -> str:
+    """Return a sentence if much of someone's own cluster has no node at the end; else nothing.
+
+    `rejected` is the number of tasks that fit on no machine. While a machine is down, only these count.
+    """
+    if trace.about.get("format") not in ("kubernetes", "docker", "swarm") and STACK_SERVICES not in trace.about:
+        return ""
+    waiting = [task for task in _list_present(view) if task.status.state < api.TaskState.ASSIGNED]
+    last_events = {event.machine: event.event for event in trace.events if event.at}
+    count = rejected if "stop" in last_events.values() else len(waiting)
+    if not count or not waiting:
+        return ""
+    kinds = {kind.name: kind for kind in trace.kinds}
+    names = Counter(task.service_annotations.name for task in waiting)
+    shares = [0.0]
+    for resource in ("cpus", "memory") if count == len(waiting) else ():
+        whole = np.array([amounts(kind.resources)[resource] for kind in trace.kinds])[trace.kind].sum()
+        shares.append(sum(amounts(kinds[name].resources)[resource] * n for name, n in names.items()) / (whole or 1))
+    if count <= max(MOST_LOST * len(trace), 1) and max(shares) <= _MOST_LOAD_LOST:
+        return ""
+    why = Counter(task.status.err for task in waiting).most_common(1)[0][0]
+    return (
+        f"{count:,} of {len(trace):,} tasks get no machine, of {join_names(name for name, _ in names.most_common())}: "
+        f"{why}; add machines with the room and the labels that they need, or take them out of the workload"
+    )
