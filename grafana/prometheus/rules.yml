@@ -74,6 +74,14 @@ groups:
           summary: "{{ $value }} tasks have waited for a node for five minutes: {{ $labels.reason }}"
           description: "`swarmlab explain SERVICE` shows the reasons and the remedies."
 
+      - alert: SwarmlabReplicaAwaitsData
+        expr: max by (cluster, service, data, hostname) (swarmlab_service_replicas_awaiting_data) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica of {{ $labels.service }} waits for its data {{ $labels.data }} on {{ or $labels.hostname \"a node of its own\" }}"
+          description: It starts when that node takes it again. `swarmlab doctor` shows how to start it without the data.
+
       - alert: SwarmlabReplicasMissing
         expr: swarmlab_service_replicas_running < swarmlab_service_replicas_desired
         for: 5m

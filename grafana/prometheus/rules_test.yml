@@ -117,6 +117,7 @@ tests:
         values: 864000x20
       - series: swarmlab_plugin_errors_total{plugin="mine", hook="score"}
         values: 0+1x20
+      - {series: 'swarmlab_service_replicas_awaiting_data{service="db", data="rows", hostname="w1"}', values: 1x20}
       - {series: 'swarmlab_manager_policy_differs{hostname="m2"}', values: 1x20}
       - series: swarmlab_rebalance_stopped{by="itself"}
         values: 0x5 1x15
@@ -132,6 +133,7 @@ tests:
           - {labels: '{alertname="SwarmlabPluginFaults"}', value: 1}
           - {labels: '{alertname="SwarmlabPolicyDiffers"}', value: 1}
           - {labels: '{alertname="SwarmlabRebalanceHalted"}', value: 1}
+          - {labels: '{alertname="SwarmlabReplicaAwaitsData"}', value: 1}
           - {labels: '{alertname="SwarmlabReplicasMissing"}', value: 1}
           - {labels: '{alertname="SwarmlabRootExpires"}', value: 1}
           - {labels: '{alertname="SwarmlabTasksPending"}', value: 1}

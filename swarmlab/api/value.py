@@ -56,6 +56,7 @@ PendingCode = Literal[
     "host-ports",
     "max-replicas",
     "volumes",
+    "data",
     "plugin",
     "gang",
     "strategy",

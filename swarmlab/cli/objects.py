@@ -85,6 +85,10 @@ async def rm(options: argparse.Namespace) -> None:
     async with connect(options) as client:
         found = await find_named(client, options)
         for one in found:
+            if kind == "node" and (options.force or one.status.state is not api.NodeState.READY):
+                from swarmlab.cli.service.local_data import warn_of_removal
+
+                await warn_of_removal(client, one)
             await getattr(client, f"remove_{kind}")(one.id, **force)
             print_line(api.name_of(one) or one.id)
         if kind == "service":

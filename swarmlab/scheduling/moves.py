@@ -269,8 +269,11 @@ MOVE_TO = "swarmlab.move.to"
 MOVE_REASON = "swarmlab.move.reason"
 #: When the old task began to run, in nanoseconds since 1970.
 MOVE_SINCE = "swarmlab.move.since"
-#: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
+#: Label of the new task of an update or a drain: the task that runs until this one can take over.
+REPLACES = "swarmlab.replaces"
+#: Label of the new task of a move, an update or a drain, if it starts only after the old one has stopped.
 MOVE_ORDER = "swarmlab.move.order"
+#: Label of the new task of such a move: the old task stops before the new one has a place.
 MOVE_RELEASES = "swarmlab.move.releases"
 #: Label for `Move.goes_ahead`.
 MOVE_AHEAD = "swarmlab.move.ahead"
@@ -291,8 +294,19 @@ def is_move(task: api.Task) -> bool:
     return MOVE_FROM in task.annotations.labels
 
 
+def predecessor_of(task: api.Task) -> api.TaskId:
+    """Return the task that this one replaces in a move, an update or a drain; empty if there is none."""
+    labels = task.annotations.labels
+    return api.TaskId(labels.get(MOVE_FROM) or labels.get(REPLACES, ""))
+
+
+def shares_room(new: api.Task, old: api.Task) -> bool:
+    """Return whether the new task may have got the resources and ports of the old one, after which it starts."""
+    return new.annotations.labels.get(REPLACES) == old.id and is_stop_first(new) and new.node_id == old.node_id
+
+
 def is_stop_first(task: api.Task) -> bool:
-    """Return whether this is the new task of a stop-first move."""
+    """Return whether the task is prepared while its predecessor runs, and starts after that has stopped."""
     return task.annotations.labels.get(MOVE_ORDER) == STOP_FIRST
 
 

@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.framework.store import Committed, Snapshot
 
 _PAUSED = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
+_REPLACES, _ORDER = "swarmlab.replaces", "swarmlab.move.order"
 
 
 def check_commit(event: Committed, *, synchronous: bool = True) -> None:
@@ -172,6 +173,21 @@ def _stale_proposal_errors(change: api.Change, view: Snapshot) -> Iterator[str]:
             yield f"task {task.id} was assigned to node {node.id}, which does not meet its constraints"
 
 
+def _list_holders(node_id: api.NodeId, view: Snapshot) -> list[api.Task]:
+    """Return the tasks that use room on the node. One that starts after its predecessor there has stopped uses none."""
+    tasks = {
+        task.id: task
+        for task in view.tasks_on(node_id)
+        if api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING
+    }
+    waiting = {
+        task.id
+        for task in tasks.values()
+        if task.annotations.labels.get(_REPLACES) in tasks and task.annotations.labels.get(_ORDER) == "stop-first"
+    }
+    return [task for task in tasks.values() if task.id not in waiting]
+
+
 def _overcommit_errors(node_id: api.NodeId, view: Snapshot) -> Iterator[str]:
     node = view.node(node_id)
     if node is None or node.description is None or node.description.resources is None:
@@ -179,10 +195,8 @@ def _overcommit_errors(node_id: api.NodeId, view: Snapshot) -> Iterator[str]:
     total = node.description.resources
     taken = [
         task.spec.resources.reservations
-        for task in view.tasks_on(node_id)
-        if api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING
-        and task.spec.resources is not None
-        and task.spec.resources.reservations is not None
+        for task in _list_holders(node_id, view)
+        if task.spec.resources is not None and task.spec.resources.reservations is not None
     ]
     for what, have, need in (
         ("nano-CPUs", total.nano_cpus, sum(reserved.nano_cpus for reserved in taken)),
@@ -199,8 +213,8 @@ def _overcommit_errors(node_id: api.NodeId, view: Snapshot) -> Iterator[str]:
 def _port_conflicts(node_id: api.NodeId, view: Snapshot) -> Iterator[str]:
     """Yield host ports that several tasks on the node use."""
     ports: Counter[tuple[str, int]] = Counter()
-    for task in view.tasks_on(node_id):
-        if api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING and task.endpoint is not None:
+    for task in _list_holders(node_id, view):
+        if task.endpoint is not None:
             ports.update(
                 (port.protocol.name.lower(), port.published_port)
                 for port in task.endpoint.ports
@@ -229,9 +243,9 @@ def _replica_limit_errors(new: api.Task, placed: Sequence[api.Task], view: Snaps
 
 
 def _is_replaced(task: api.Task, view: Snapshot) -> bool:
-    """Return whether the task runs only until a newer one of its slot does, in a start-first update."""
+    """Return whether the task runs only until a newer one of its slot does, in an update or a drain."""
     return any(
-        other.spec_version != task.spec_version
+        (other.spec_version != task.spec_version or other.annotations.labels.get(_REPLACES) == task.id)
         and (other.meta.created_at or 0) > (task.meta.created_at or 0)
         and other.status.state <= api.TaskState.RUNNING
         and other.desired_state <= api.TaskState.COMPLETE
@@ -300,7 +314,7 @@ _UPDATERS = frozenset({"replicated", "global"})
 #: {kind: {field: components that may write it}}. `_status_errors` has the rules for the status of a task.
 _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
     api.Task: {
-        # The scheduler stops a task that should move to a node where it does not fit.
+        # The scheduler stops a task that should move to a node where it does not fit, or that blocks its successor.
         "desired_state": _ORCHESTRATORS | {"enforcer", "reaper", "scheduler"},
         "node_id": frozenset({"scheduler"}),
         # A queue stores the progress of jobs in labels.
@@ -329,7 +343,7 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
         "spec": frozenset({"roles"}),
         "attachments": frozenset({"allocator"}),
     },
-    api.Resource: {"payload": frozenset({"rebalancer", "runtimes"})},
+    api.Resource: {"payload": frozenset({"rebalancer", "runtimes", "data"})},
     api.Network: {"driver_state": frozenset({"allocator"}), "ipam": frozenset({"allocator"})},
     api.Cluster: {
         "network_bootstrap_keys": frozenset({"keymanager"}),
@@ -339,16 +353,16 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
 _CREATORS: Mapping[type[api.StoreObject], frozenset[str]] = {
     # A queue fills the slot of a task that it stops.
     api.Task: _ORCHESTRATORS | {"scheduler"},
-    # They hold the rebalancer's persistent state, and the run times.
-    api.Extension: frozenset({"rebalancer", "runtimes"}),
-    api.Resource: frozenset({"rebalancer", "runtimes"}),
+    # They hold the rebalancer's persistent state, the run times, and where data lies.
+    api.Extension: frozenset({"rebalancer", "runtimes", "data"}),
+    api.Resource: frozenset({"rebalancer", "runtimes", "data"}),
     # The ingress network, when the first stock Engine joins.
     api.Network: frozenset({"allocator"}),
 }
 #: Orchestrators remove the tasks of removed nodes.
 _REMOVERS: Mapping[type[api.StoreObject], frozenset[str]] = {
     api.Task: _ORCHESTRATORS | {"reaper"},
-    api.Resource: frozenset({"runtimes"}),
+    api.Resource: frozenset({"runtimes", "data"}),
     # Networks whose removal waits until no task uses them.
     api.Network: frozenset({"allocator"}),
 }

@@ -1,4 +1,7 @@
-"""A replica with local data returns to its node, and `doctor` names that node if it cannot."""
+"""A replica with local data returns to its node, waits for it, and leaves when its owner says so."""
+
+import json
+import re
 
 import pytest
 
@@ -78,25 +81,139 @@ def test_the_model_of_a_docker_swarm_follows_docker(crowded):
     assert list(cluster.running("db")) in (["w2"], ["w3"])
 
 
-def test_doctor_names_the_node_with_the_data_until_the_next_update(crowded):
-    cluster = crowded(VOLUME)
-    cluster.type("node update --availability drain w1", "node update --availability active w1")
-    [second] = cluster.running("db")
-    cluster.type(f"node update --availability drain {second}", "node update --availability drain w1")
-    cluster.pass_time("30s")
-    assert all(
-        name in cluster.run("doctor -o json").out.partition("its earlier data (rows) on")[2][:12]
-        for name in ("w1", second)
-    )
-    cluster.type("service update --force db")
-    assert "its earlier data" not in cluster.run("doctor -o json").out
+def find_data_findings(cluster):
+    return [one for one in json.loads(cluster.run("doctor -o json").out) if one["check"] == "data"]
 
 
-def test_a_rollback_returns_to_the_node_before_the_update(crowded):
-    cluster = crowded(VOLUME)
-    cluster.type("service update --constraint-add node.hostname==w2 --env-add A=1 db", "service rollback db")
+def type_remedy(cluster, text, number=0):
+    cluster.type(re.findall("'swarmlab ([^']+)'", text)[number])
+    cluster.pass_time("10s")
+
+
+@pytest.mark.parametrize(
+    ("line", "why", "back"),
+    [
+        ("node drain w1", "is drained", "node update --availability active w1"),
+        ("node update --availability drain w1", "is drained", "node update --availability active w1"),
+        ("node update --label-rm disk w1", "refuses it (node.labels.disk", "node update --label-add disk=ssd w1"),
+    ],
+)
+def test_a_command_that_causes_a_wait_names_the_replica_and_all_views_name_volume_and_node(crowded, line, why, back):
+    first = [f"node update --label-add disk=ssd {node}" for node in ("w1", "w2")]
+    cluster = crowded(f"{VOLUME} --constraint node.labels.disk==ssd", *first)
+    assert "db for its volume rows on w1" in find_data_findings(cluster)[0]["text"]
+    assert "db.1 stops, and waits for its volume rows on w1" in cluster.run(line).err
+    text = f"it waits for its volume rows on w1, which {why}"
+    assert cluster.running("db") == {}
+    for view in ("service ps db -o json", "explain db -o json", "explain db.1 -o json", "doctor -o json"):
+        assert text in cluster.run(view).out, view
+    metrics = cluster.in_server(cluster.cluster.manager.metrics_snapshot)
+    assert metrics["swarmlab_service_replicas_awaiting_data"] == {("db", "rows", "w1"): 1}
+    cluster.type(back)
     assert cluster.running("db") == {"w1": 1}
-    assert "data-left-behind" in {line.event for line in cluster.cluster.log}
+
+
+@pytest.mark.parametrize(
+    ("flags", "why"),
+    [
+        ("--constraint-add node.hostname==w2", "does not meet the constraints"),
+        ("--reserve-cpu 3", "has too little room"),
+    ],
+)
+def test_an_update_that_the_node_refuses_warns_and_stops_nothing_until_a_node_is_named(crowded, flags, why):
+    cluster = crowded(VOLUME, "service create --name big --reserve-cpu 2 --constraint node.hostname==w1 nginx")
+    before = cluster.tasks("db")
+    assert f"db.1 waits for its volume rows on w1, which {why}" in cluster.run(f"service update {flags} db").err
+    assert cluster.tasks("db") == before
+    assert "db.1 starts without its data" in cluster.run("service update --data-node 1=w2 db").err
+    assert cluster.running("db") == {"w2": 1}
+
+
+def test_data_is_given_up_only_for_a_replica_that_waits_and_only_once(crowded):
+    cluster = crowded(VOLUME)
+    assert "db.1 does not wait for its data" in cluster.run("service update --give-up-data 1 db").err
+    spec = cluster.service("db").spec_version
+    cluster.type("node drain w1")
+    type_remedy(cluster, find_data_findings(cluster)[0]["remedy"])
+    [second] = cluster.running("db")
+    assert (cluster.service("db").spec_version, find_data_findings(cluster)[0]["level"]) == (spec, "ok")
+    cluster.type("node update --availability active w1", f"node drain {second}")
+    assert cluster.pending("db") == [f"it waits for its volume rows on {second}, which is drained"]
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        ("--data-node 1 db", "wanted: SLOT=NODE"),
+        ("--data-node x=w2 db", "wanted: the number of a replica"),
+        ("--data-node 2=w2 db", "has no replica 2"),
+        ("--data-node 1=no-such db", "node not found"),
+        ("--data-node 1=w2 --give-up-data db.1 db", "named twice"),
+        ("--data-node 1=w2 --force db", "--data-node cannot be combined with --force"),
+        ("--data-node 1=w2 app", "returns to no data"),
+        ("--label-add swarmlab.return-to-data=soon db", "wanted: true, false or a time"),
+    ],
+)
+def test_a_bad_choice_changes_nothing(crowded, flags, error):
+    cluster = crowded(VOLUME)
+    assert error in cluster.run(f"service update {flags}").err
+    assert cluster.running("db") == {"w1": 1}
+
+
+@pytest.mark.parametrize(("remedy", "goes_back"), [(0, True), (1, False)])
+def test_doctor_sends_one_replica_back_or_keeps_it_and_touches_no_other(swarm, remedy, goes_back):
+    cluster = swarm(workers=4)
+    cluster.type(f"service create --name db {VOLUME} --replicas 3 --label swarmlab.return-to-data=5s postgres")
+    before = {task.slot: task for task in cluster.tasks("db")}
+    node = before[2].node_id
+    cluster.type(f"node drain {node}", f"node update --availability active {node}", "service update --force db")
+    cluster.pass_time("1m")
+    others = [task for task in cluster.tasks("db") if task.slot != 2]
+    assert sorted(cluster.running("db").values()) == [1, 1, 1]
+    [finding] = find_data_findings(cluster)
+    assert "its earlier data (rows)" in finding["text"]
+    type_remedy(cluster, finding["remedy"], remedy)
+    assert [task.node_id == node for task in cluster.tasks("db") if task not in others] == [goes_back]
+    assert find_data_findings(cluster)[0]["level"] == "ok"
+
+
+def test_removing_the_node_gives_up_its_data_but_no_two_replicas_meet(swarm):
+    cluster = swarm("--strategy binpack")
+    cluster.type(f"service create --name db {VOLUME} --replicas 3 postgres")
+    assert cluster.running("db") == {"w1": 1, "w2": 1, "w3": 1}
+    assert "is on w3, and is given up" in cluster.run("node rm --force w3").err
+    assert cluster.pending("db") == ["it waits for a node without the volume rows of another replica"]
+    cluster.in_server(lambda: cluster.add_worker("w4"))
+    cluster.pass_time("20s")
+    assert cluster.running("db") == {"w1": 1, "w2": 1, "w4": 1}
+
+
+def test_more_replicas_than_nodes_share_their_volumes(swarm):
+    cluster = swarm()
+    cluster.type(f"service create --name web {VOLUME} --replicas 6 nginx")
+    assert cluster.running("web") == {"w1": 2, "w2": 2, "w3": 2}
+    cluster.type("node rm --force w3")
+    assert cluster.running("web") == {"w1": 3, "w2": 3}
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("service scale db=0", "service scale db=1"),
+        ("service rm db", f"service create --name db {VOLUME} postgres"),
+        ("service rm db", f"service create --name renamed {VOLUME} postgres"),
+    ],
+)
+def test_the_data_outlives_tasks_and_services(crowded, lines):
+    cluster = crowded(VOLUME)
+    cluster.type(*lines)
+    assert cluster.running("renamed" if "renamed" in lines[1] else "db") == {"w1": 1}
+
+
+def test_a_second_service_with_the_name_of_the_volume_is_not_sent_to_it(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type(f"service create --name other {VOLUME} postgres")
+    assert "w1" not in cluster.running("other")
 
 
 def test_no_other_task_takes_the_place_while_the_old_one_stops(crowded):
@@ -111,21 +228,14 @@ def test_no_other_task_takes_the_place_while_the_old_one_stops(crowded):
     assert cluster.running("db") == {"w1": 1}
 
 
-def test_a_gang_returns_whole_or_not_at_all(swarm):
+def test_a_gang_is_replaced_whole_or_not_at_all(swarm):
     cluster = swarm("--plugin gang")
     gang = "--replicas 3 --reserve-cpu 2 --label swarmlab.gang=true --update-parallelism 0"
     cluster.type(
         f"service create --name db {VOLUME} {gang} postgres", "service create --name app --reserve-cpu 2 nginx"
     )
     cluster.type("service update --reserve-cpu 3 db")
-    assert not cluster.running("db")
-
-
-def test_the_constraint_that_doctor_suggests_ends_its_warning(crowded):
-    cluster = crowded(VOLUME)
-    cluster.type("node update --availability drain w1", "node update --availability active w1")
-    cluster.type("service update --constraint-add node.hostname==w1 db")
-    assert (cluster.running("db"), "earlier data" in cluster.run("doctor -o json").out) == ({"w1": 1}, False)
+    assert [task.spec.resources.reservations.nano_cpus for task in cluster.tasks("db")] == [2 * 10**9] * 3
 
 
 def test_starting_first_on_local_data_gets_a_warning(crowded):

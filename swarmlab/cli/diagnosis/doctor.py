@@ -123,6 +123,7 @@ async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:
         services=services,
         networks=await client.list_networks() if status.kubernetes is None else (),
         clusters=await client.list_clusters(),
+        resources=() if status.attached or status.kubernetes else await client.list_resources(),
         plugins=await client.plugins(),
         violations=await client.violations() if any(UNCHECKED in task.annotations.labels for task in tasks) else (),
         rebalance=await client.rebalance_status(),

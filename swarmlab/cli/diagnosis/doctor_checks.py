@@ -13,6 +13,7 @@ from swarmlab.api.nodes import DISK_LABEL
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.node.policy_warnings import REMEDY, describe_difference
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
+from swarmlab.cli.service.local_data import list_bound_replicas
 from swarmlab.cli.service.port_troubles import find_port_troubles
 from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
 from swarmlab.control_plane.manager.controlapi.warnings import find_wrong_socket
@@ -26,7 +27,7 @@ from swarmlab.scheduling.allocator.carriers import (
     why_no_overlay,
 )
 from swarmlab.scheduling.allocator.networks import driver_state_name
-from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, find_binding_data, find_lasting_data, list_data_nodes
+from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, describe_ways_out, find_longest_wait, waits_for_data
 from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
@@ -40,6 +41,7 @@ SKEW = 2 * api.SECOND
 PENDING = 60 * api.SECOND
 #: Free bytes of the state directory below which a warning and an error are reported.
 LOW_DISK, NO_DISK = 1 << 30, 100 << 20
+_LOST_NODE = api.Node(status=api.NodeStatus(state=api.NodeState.DOWN))
 
 
 class Level(api.OpenEnum):
@@ -79,6 +81,7 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
     services: tuple[api.Service, ...] = ()
     networks: tuple[api.Network, ...] = ()
     clusters: tuple[api.Cluster, ...] = ()
+    resources: tuple[api.Resource, ...] = ()
     plugins: tuple[api.PluginInfo, ...] = ()
     violations: tuple[api.Violation, ...] = ()
     clocks: tuple[api.NodeClock, ...] = ()
@@ -330,19 +333,32 @@ def _plugins(facts: ClusterFacts) -> CheckResult:
 
 
 def _data(facts: ClusterFacts) -> CheckResult:
-    names, problems = {node.id: api.node_name(node) for node in facts.nodes}, []
-    returning = {service.id for service in facts.services if find_binding_data(service.spec)}
-    for task in filter(is_live, facts.tasks):
-        left = [names[node] for node in list_data_nodes(task) if node != task.node_id and node in names]
-        if left and task.node_id in names and task.service_id in returning:
-            service, data = task.service_annotations.name, some_names(sorted(find_lasting_data(task.spec)))
-            text = f"{service}.{task.slot} is on {names[task.node_id]}, its earlier data ({data}) on {some_names(left)}"
-            remedy = (
-                f"if the right data is there, the constraint node.hostname=={left[0]} sends it back; otherwise run "
-                f"'swarmlab service update --force {service}'; the label {RETURN_TO_DATA}=false says that it needs none"
+    names = {node.id: api.node_name(node) for node in facts.nodes}
+    problems = []
+    for task in sorted(filter(waits_for_data, facts.tasks), key=slot_name):
+        ways_out = "; ".join(describe_ways_out(task.service_annotations.name, task.slot))
+        problems.append(
+            problem(f"{slot_name(task)}: {task.status.err}", f"make that possible, or: {ways_out}", severe=True)
+        )
+    waiting: dict[str, list[str]] = defaultdict(list)
+    filled = {(task.service_id, task.slot) for task in facts.tasks if is_live(task)}
+    for service, record, home in list_bound_replicas(facts.services, facts.resources):
+        if home.node not in names or (service.id, record.slot) not in filled:
+            continue
+        if find_longest_wait(service.spec, home, _LOST_NODE) != 0:
+            waiting[f"{record.service} for its {home.text}"].append(names[home.node])
+        if left := [names[node] for node in record.nodes[home.source][1:] if node in names]:
+            text = f"{record.name} is on {names[home.node]}, its earlier data ({home.source}) on {some_names(left)}"
+            back, stay = (
+                f"'swarmlab service update --data-node {record.slot}={name} {record.service}'"
+                for name in (left[0], names[home.node])
             )
-            problems.append(problem(text, remedy))
-    return problems
+            shared = f"'swarmlab rebalance set shared={home.source}' says that all nodes share it"
+            problems.append(problem(text, f"{back} sends it back; {stay} keeps it where it is; {shared}"))
+    if problems or not waiting:
+        return problems
+    services = "; ".join(f"{text} on {some_names(sorted(set(nodes)))}" for text, nodes in waiting.items())
+    return f"these wait if their node is away, unless they have the label {RETURN_TO_DATA}=false: {services}"
 
 
 def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Iterator[Finding]:

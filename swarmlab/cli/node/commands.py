@@ -201,6 +201,13 @@ async def _change_fields(client: Client, node: api.Node, **changes: object) -> N
     await update_spec(client, node, replace(node.spec, **changes))
 
 
+async def _warn_of_waits(client: Client, node: api.Node, **changes: object) -> frozenset[api.ServiceId]:
+    """Name the replicas that will wait for their data after these changes of the node. Return their services."""
+    from swarmlab.cli.service.local_data import warn_of_waits
+
+    return await warn_of_waits(client, node, replace(node, **changes))
+
+
 async def update(options: argparse.Namespace) -> None:
     """Change the availability, labels or role of a node."""
     if options.availability is None and options.role is None and not options.label_add and not options.label_rm:
@@ -218,6 +225,7 @@ async def update(options: argparse.Namespace) -> None:
         if options.role is not None:
             spec = replace(spec, desired_role=api.NodeRole[options.role.upper()])
         apart = await unconverged_services(client) if should_wait(options) else frozenset()
+        apart |= await _warn_of_waits(client, node, spec=spec)
         await update_spec(client, node, spec)
         print(node.id)
         if spec.availability is api.Availability.DRAIN:
@@ -231,6 +239,7 @@ async def drain(options: argparse.Namespace) -> None:
     async with connect(options) as client:
         nodes = await find_named(client, options)
         for node in nodes:
+            await _warn_of_waits(client, node, spec=replace(node.spec, availability=api.Availability.DRAIN))
             await _change_fields(client, node, availability=api.Availability.DRAIN)
             print_line(api.name_of(node) or node.id)
         for node in nodes:
@@ -241,7 +250,10 @@ async def stop(options: argparse.Namespace) -> None:
     """Kill workers of a local cluster, as in a power failure."""
     async with connect(options) as client:
         apart = await unconverged_services(client) if should_wait(options) else frozenset()
+        nodes = {api.name_of(node): node for node in await client.list_nodes()}
         for name in options.names:
+            if name in nodes:
+                apart |= await _warn_of_waits(client, nodes[name], status=api.NodeStatus(state=api.NodeState.DOWN))
             await client.stop_worker(name)
             print(name)
         for name in options.names:

@@ -39,6 +39,8 @@ def update_arguments(parser: Parser) -> None:
             _declare(parser, setting)
     parser.switch("--force", "replace all tasks even if no setting changes")
     parser.switch("--rollback", "restore the previous settings, as 'service rollback'")
+    parser.many("--give-up-data", "SLOT", "let this replica, which waits for its local data, start on another node")
+    parser.many("--data-node", "SLOT=NODE", "run this replica on this node, and take the data there for its own")
     for setting in _LISTS:
         parser.many(f"{setting.name}-add", setting.placeholder, f"add or replace: {setting.help}")
         parser.many(f"{setting.name}-rm", setting.removed, f"remove: {re.split('[;,]| [(]', setting.help)[0]}")

@@ -4,6 +4,7 @@ import argparse
 import random
 
 from swarmlab import api
+from swarmlab.api.mount_sources import find_written_sources
 from swarmlab.cli.connection.client import Client, connect, find_object, find_service, update_spec
 from swarmlab.cli.connection.convergence import service_converged, wait_for
 from swarmlab.cli.objects import inspect, rm  # noqa: F401
@@ -61,8 +62,14 @@ async def wait_for_service(
 async def update(options: argparse.Namespace) -> None:
     """Change a service as the flags say."""
     if options.rollback:
-        _refuse_other_flags(options)
+        _refuse_other_flags(options, "rollback")
         await rollback(options)
+        return
+    if options.give_up_data or options.data_node:
+        _refuse_other_flags(
+            options, *sorted(("give_up_data", "data_node"), key=lambda name: not getattr(options, name))
+        )
+        await _choose_data_nodes(options)
         return
     async with connect(options) as client:
         service = await find_service(client, options.service)
@@ -82,11 +89,21 @@ async def update(options: argparse.Namespace) -> None:
         await wait_for_service(client, options, service.id)
 
 
-def _refuse_other_flags(options: argparse.Namespace) -> None:
-    apart = ("rollback", "words", "line", "service", "socket", "wait", "timeout", "detach", "quiet")
+async def _choose_data_nodes(options: argparse.Namespace) -> None:
+    from swarmlab.cli.service.local_data import choose_data_nodes
+
+    async with connect(options) as client:
+        service = await find_service(client, options.service)
+        await choose_data_nodes(client, options, service)
+        print(service.id)
+        await wait_for_service(client, options, service.id, rolled_back=True)
+
+
+def _refuse_other_flags(options: argparse.Namespace, *own: str) -> None:
+    apart = (*own, "words", "line", "service", "socket", "wait", "timeout", "detach", "quiet")
     others = [name for name, value in sorted(vars(options).items()) if value not in (None, []) and name not in apart]
     if others:
-        raise UsageError(f"--rollback cannot be combined with --{others[0].replace('_', '-')}")
+        raise UsageError(f"--{own[0]} cannot be combined with --{others[0]}".replace("_", "-"))
 
 
 async def scale(options: argparse.Namespace) -> None:
@@ -99,6 +116,8 @@ async def scale(options: argparse.Namespace) -> None:
         for service, spec in updates:
             await update_spec(client, service, spec)
             print_line(f"{api.name_of(service)} scaled to {replicas(spec)}")
+            if replicas(spec) > replicas(service.spec) and find_written_sources(spec.task):
+                await warn(client, spec)  # A replica may wait for its data.
         for service, _ in updates:
             await wait_for_service(client, options, service.id)
 
@@ -117,5 +136,7 @@ async def rollback(options: argparse.Namespace) -> None:
         if service.previous_spec is None:
             raise api.Precondition(f"service {api.name_of(service)} has no previous settings: it was never updated")
         await update_spec(client, service, service.spec, rollback=True)
+        if find_written_sources(service.previous_spec.task):
+            await warn(client, service.previous_spec)
         print(service.id)
         await wait_for_service(client, options, service.id, rolled_back=True)

@@ -13,6 +13,7 @@ from swarmlab.plugin import Host
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.orchestrator import (
     ConstraintEnforcer,
+    DataKeeper,
     GlobalOrchestrator,
     JobsOrchestrator,
     ReplicatedOrchestrator,
@@ -32,6 +33,7 @@ def control_plane_components(
     """
     return (
         Allocator(),
+        DataKeeper(),
         ReplicatedOrchestrator(rng("replicated"), reports_moves=rebalancer is not None),
         GlobalOrchestrator(rng("global")),
         JobsOrchestrator(rng("jobs")),
@@ -76,15 +78,15 @@ def bootstrap_cluster(
 ) -> tuple[api.Changes, api.ClusterId]:
     """Return the changes that create the cluster object, none if it exists, and the cluster's id.
 
-    With `founding`, the cluster has a certificate authority, join tokens and a node for its first manager, and the
-    labels, Raft settings and number of forced rotations of `wanted`. `ids` is also the source of tokens and the unlock
-    key, so it has to be unpredictable then.
+    It has the labels of `wanted`. With `founding`, it also has a certificate authority, join tokens and a node for its
+    first manager, and the Raft settings and number of forced rotations of `wanted`. `ids` is also the source of tokens
+    and the unlock key, so it has to be unpredictable then.
     """
     present = view.cluster()
     if present is not None:
         return api.Changes(), present.id
     spec = api.ClusterSpec(
-        annotations=api.Annotations(name=CLUSTER_NAME),
+        annotations=api.Annotations(name=CLUSTER_NAME, labels=wanted.annotations.labels),
         orchestration=api.OrchestrationConfig(task_history_retention_limit=history),
         dispatcher=api.DispatcherConfig(heartbeat_period=heartbeat),
     )
@@ -98,7 +100,6 @@ def bootstrap_cluster(
         id=founding.cluster_id,
         spec=replace(
             spec,
-            annotations=api.Annotations(name=CLUSTER_NAME, labels=wanted.annotations.labels),
             raft=replace(
                 CLUSTER.raft, snapshot_interval=snapshot_interval, log_entries_for_slow_followers=slow_entries
             ),

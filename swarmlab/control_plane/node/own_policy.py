@@ -127,10 +127,13 @@ class OwnPolicy:
         host, own, self._followed = self.host, self.policy, wanted
         lacking = {*wanted.files} - {*own.files} | {*wanted.packages} - {*self._list_packages()}
         host.lacking_rules = tuple(name for name in wanted.rules if name not in host.hooks.plugins)
+        host.differing_plugins = ("the policy",)  # Until it is loaded.
         is_own = not lacking and replace(wanted, files=own.files, rules=own.rules) == own
         host.caller.reset_breakers(host.hooks.plugins)
         host.registry.replace(self._registry if is_own else self._load(wanted, lacking).registry)
-        host.lacking_rules = tuple(name for name in wanted.rules if name in lacking)
+        changed = {name for name, digest in wanted.files.items() if own.files.get(name) != digest}
+        host.differing_plugins = tuple(sorted(lacking | changed))
+        host.lacking_rules = tuple(name for name in wanted.rules if name in host.differing_plugins)
         host.preemption_budget = self._budget if wanted.preemption_budget is None else wanted.preemption_budget
         return True
 

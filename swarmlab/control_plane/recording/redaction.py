@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.api.mount_sources import is_bound_volume
 from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.scheduling.facts.mounts import find_own_name
+from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
 
@@ -17,6 +18,8 @@ T = TypeVar("T", bound=api.StoreObject)
 
 #: Size of the cache of redacted specs. Tasks of one service share theirs.
 CACHE_SIZE = 1000
+#: Kinds of the resources that the managers write, and that decisions read.
+_READABLE_KINDS = (RUN_TIMES_KIND, PROMISE_KIND, DATA_KIND)
 #: Options of networks whose values decide which nodes carry them, and which pairs of nodes are broken.
 _KEPT_OPTIONS = (NODES_OPTION, api.MTU_OPTION)
 #: Beginnings of the options that decide the same by their presence.
@@ -85,7 +88,7 @@ class Redactor:
                 redacted = _redact_network(original)
             case api.Volume():
                 redacted = replace(original, spec=replace(original.spec, driver=_without_options(original.spec.driver)))
-            case api.Resource() if original.id == REBALANCER_STATE or original.kind in (RUN_TIMES_KIND, PROMISE_KIND):
+            case api.Resource() if original.id == REBALANCER_STATE or original.kind in _READABLE_KINDS:
                 pass
             case api.Resource() if original.payload is not None:
                 redacted = replace(original, payload=api.AnyValue(original.payload.type_url))

@@ -24,6 +24,7 @@ from swarmlab.framework.component.virtual_time import EPOCH, EventQueue, Schedul
 from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
 from swarmlab.plugin import Host
 from swarmlab.plugin.power import PowerState
+from swarmlab.scheduling.facts.data_nodes import FOLLOWS_DOCKER
 from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.scheduling.facts.task_states import node_is_lost
 from swarmlab.scheduling.moves import MOVE_FROM, MOVED
@@ -488,7 +489,7 @@ def found_virtual_cluster(
     exact: bool = False,
     settings: Mapping[str, str] | None = None,
 ) -> VirtualCluster:
-    """Return a new cluster with these nodes. Those that are READY are up.
+    """Return a new cluster with these nodes. Those that are READY are up. It replaces tasks as Docker does.
 
     The random generators are those of the first manager of a `SimCluster` with the same seed, so both make the same
     choices. The scheduler keeps reasons only with `Host.explained_nodes`. Nobody requests moves, so there is a
@@ -497,7 +498,8 @@ def found_virtual_cluster(
     """
     rng = cache(lambda name: derived_rng(seed, f"manager@0/{name}"))
     store = Store(ImmediateProposer(), lambda: EPOCH, history=0)
-    store.commit(bootstrap_cluster(store.view, rng("requests"), heartbeat=api.seconds(5))[0])
+    wanted = api.ClusterSpec(annotations=api.Annotations(labels={FOLLOWS_DOCKER: "true"}))
+    store.commit(bootstrap_cluster(store.view, rng("requests"), heartbeat=api.seconds(5), wanted=wanted)[0])
     store.commit(api.Changes.each(map(api.Create, nodes)))
     if settings:
         from swarmlab.scheduling.rebalancer import configure

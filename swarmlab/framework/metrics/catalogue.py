@@ -202,6 +202,12 @@ _DEFINITIONS = {
         "swarmlab_scheduler_pending_tasks": _series(
             "Tasks without a node, by reason", Label("reason", get_args(api.PendingCode))
         ),
+        "swarmlab_service_replicas_awaiting_data": _series(
+            "Replicas that wait for the node with their volume or folder",
+            SERVICE,
+            Label("data", of="names of volumes, and paths of folders"),
+            HOSTNAME,
+        ),
         "swarmlab_strategy_info": _series(
             "1 for the strategy that places tasks and for the strategy that moves them",
             STRATEGY,

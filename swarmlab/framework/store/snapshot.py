@@ -156,6 +156,11 @@ Tables = dict[type[Any], ObjectTable[Any]]
 DEFAULT_CLUSTER = "default"
 
 
+def resource_key(kind: str, name: str) -> str:
+    """Return the key of a resource among the names of its table. A name is unique only within its kind."""
+    return f"{kind}\0{name}".lower()
+
+
 class Snapshot:
     """All objects of the cluster at one version.
 
@@ -210,6 +215,11 @@ class Snapshot:
 
     def volume(self, volume_id: api.VolumeId) -> api.Volume | None:
         return cast("api.Volume | None", self._tables[api.Volume].objects.get(volume_id))
+
+    def resource(self, kind: str, name: str) -> api.Resource | None:
+        """Return the resource of this kind with this name, ignoring case."""
+        holder = self._tables[api.Resource].names.get(resource_key(kind, name))
+        return None if holder is None else self.get(api.Resource, holder)
 
     def cluster(self) -> api.Cluster | None:
         """Return the only cluster object, or None before the cluster is initialized."""

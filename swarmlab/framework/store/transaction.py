@@ -8,7 +8,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.framework.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
-from swarmlab.framework.store.snapshot import IndexUpdate, ObjectTable, Snapshot
+from swarmlab.framework.store.snapshot import IndexUpdate, ObjectTable, Snapshot, resource_key
 
 _REMOVED = api.ChangeKind.REMOVED
 #: A commit is large if it creates at least one object for this many existing ones.
@@ -26,7 +26,7 @@ def name_key(obj: api.StoreObject) -> str:
     Names of resources are unique within their extension.
     """
     name = api.name_of(obj).lower()
-    return f"{obj.kind.lower()}\0{name}" if name and isinstance(obj, api.Resource) else name
+    return resource_key(obj.kind, name) if name and isinstance(obj, api.Resource) else name
 
 
 def apply_changes(snapshot: Snapshot, changes: Sequence[api.Change], version: int) -> Snapshot:

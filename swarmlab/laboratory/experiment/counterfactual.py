@@ -19,6 +19,7 @@ from swarmlab.framework.metrics.quality import imbalance, percentile
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
+from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservations
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
@@ -216,7 +217,7 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
     new, old = change.object, change.old
     if (pod := repeat_pod(change, target)) is not None:
         yield pod
-    if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind == RUN_TIMES_KIND):
+    if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind in (RUN_TIMES_KIND, DATA_KIND)):
         return
     if isinstance(new, api.Resource) and new.id == REBALANCER_STATE:
         yield from repeat_settings(before, after, target)

@@ -90,6 +90,8 @@ class HookCalls:
         self.measuring_host: HookCalls | None = None
         #: The plugins with rules that the policy of the cluster has, but this manager lacks.
         self.lacking_rules: tuple[str, ...] = ()
+        #: Strategies and plugins of that policy which this manager lacks, or has with other code. It moves no task.
+        self.differing_plugins: tuple[str, ...] = ()
         #: Usage samples, and when they were read.
         self._samples: tuple[api.Instant, Samples | None] | None = None
 
@@ -119,6 +121,13 @@ class HookCalls:
     def find_missing_rules(self, group: Group) -> list[str]:
         """Return the plugins whose hard rules the last results for the group lack."""
         return sorted(self.caller.find_blocked_rules(group.service_name).union(self.lacking_rules))
+
+    def explain_distrust(self, group: Group) -> str:
+        """Return why the results for the group are no ground for a move; empty if they are."""
+        if self.differing_plugins:
+            return f"the leader differs from the cluster in {self.differing_plugins[0]}; see 'swarmlab doctor'"
+        missing = self.find_missing_rules(group)
+        return f"the rule of {missing[0]} does not work" if missing else ""
 
     def filter(self, group: Group, view: ClusterView, plugins: Container[str] = ()) -> tuple[Refusals, ...]:
         """Return the refusals of these plugins, by default of all, in their order."""

@@ -285,6 +285,7 @@ class Host(HookCalls):
         )
         clone.registry.hooks = clone.hooks.without("swarmlab_observe")
         clone.usage_history, clone.lacking_rules = self.usage_history, self.lacking_rules
+        clone.differing_plugins = self.differing_plugins
         clone.preemption_budget = self.preemption_budget
         clone.registry.keeps_initial = bool(strategy)
         clone.registry.apply_choices(own.choices)

@@ -1,39 +1,101 @@
-"""The nodes that have the local data of a slot. The orchestrator notes them on a new task, for the scheduler."""
+"""The data that binds a replica to its node, and how long the replica waits for that node."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Mapping
 from posixpath import normpath
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from swarmlab import api
+from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
 from swarmlab.plugin.move_rules import is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
-from swarmlab.scheduling.facts.task_states import is_live
-from swarmlab.scheduling.moves import REBALANCER_STATE
+from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 
-#: Label of a service: "false" places its tasks without regard to their data, as Docker does.
+#: Label of a service. "true": its replicas always wait for their data; a duration: for so long; "false": they are
+#: placed without regard to it, as by Docker.
 RETURN_TO_DATA = "swarmlab.return-to-data"
-#: Label of a task: the last node of its slot, and then earlier ones that it has left since the last update.
-DATA_NODES = "swarmlab.data-nodes"
-#: Most nodes in that label.
-MOST_NODES = 5
+#: Label of the cluster object of a simulation that stands for a Docker Swarm.
+FOLLOWS_DOCKER = "swarmlab.follows-docker"
+#: Beginning of the error of a task that waits because of local data.
+WAITS_FOR = "it waits for "
 
 
-def list_data_nodes(task: api.Task) -> tuple[api.NodeId, ...]:
-    """Return the nodes of `DATA_NODES`."""
-    return tuple(map(api.NodeId, split_list(task.annotations.labels.get(DATA_NODES, ""))))
+class DataHome(NamedTuple):
+    """The node that has the data of a replica, and the most important mount of that data."""
+
+    #: Empty if the data was given up.
+    node: api.NodeId
+    source: str
+    #: It is a named volume of the driver `local`. A folder, or the volume of a plugin, may be shared.
+    is_certain: bool
+
+    @property
+    def text(self) -> str:
+        """The data in words, such as "volume rows"."""
+        return f"{'folder' if self.source.startswith('/') else 'volume'} {self.source}"
+
+
+def is_attached(view: Snapshot) -> bool:
+    """Return whether the view is that of a cluster which others manage, or of a prediction about one."""
+    return bool(view.get(api.Extension, PROMISE_EXTENSION.id)) or is_kubernetes(view.cluster())
+
+
+def follows_docker(view: Snapshot) -> bool:
+    """Return whether tasks are replaced as by Docker: the old one stops at once, and its data is not awaited."""
+    cluster = view.cluster()
+    return is_attached(view) or (cluster is not None and FOLLOWS_DOCKER in cluster.spec.annotations.labels)
+
+
+def remembers_data(view: Snapshot, spec: api.ServiceSpec) -> bool:
+    """Return whether the cluster stores where the data of this service lies. A simulation does so on request."""
+    if spec.replicated is None or not follows_docker(view):
+        return spec.replicated is not None
+    return RETURN_TO_DATA in spec.annotations.labels and not is_attached(view)
+
+
+def parse_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
+    """Return the value of `RETURN_TO_DATA`; None without the label. Raises InvalidSpec."""
+    if RETURN_TO_DATA not in labels:
+        return None
+    value = parse_switch(labels[RETURN_TO_DATA])
+    if isinstance(value, bool):
+        return value
+    error = api.InvalidSpec(f"label {RETURN_TO_DATA}: {value!r}, wanted: true, false or a time such as 10m")
+    try:
+        duration = api.parse_duration(value)
+    except api.InvalidSpec as cause:
+        raise error from cause
+    if duration < 0:
+        raise error
+    return duration
+
+
+def _read_return(spec: api.ServiceSpec) -> bool | api.Duration | None:
+    try:
+        return parse_return(spec.annotations.labels)
+    except api.InvalidSpec:
+        return None  # A version without the label has stored it.
+
+
+def find_longest_wait(spec: api.ServiceSpec, home: DataHome, node: api.Node) -> api.Duration | None:
+    """Return how long a replica waits for its node, while that does not take it. None: without a limit."""
+    value = _read_return(spec)
+    if value is not None and not isinstance(value, bool):
+        return value
+    is_away = node.status.state is api.NodeState.DOWN or node.spec.availability is api.Availability.DRAIN
+    return api.Duration(0) if is_away and not home.is_certain and value is None else None
 
 
 class _StoredSettings(api.Value, frozen=True):
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
 
 
-def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
+def to_shared_storage(stored: api.Resource | None) -> tuple[str, ...]:
     """Return the setting `shared` of the rebalancer, which is built on the orchestrator and cannot be imported."""
-    stored = view.get(api.Resource, REBALANCER_STATE)
     try:
         state = msgspec.json.decode(stored.payload.value if stored and stored.payload else b"{}", type=_StoredSettings)
     except msgspec.DecodeError:
@@ -41,41 +103,46 @@ def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
     return split_list(str(state.settings.get("shared", "")))
 
 
-def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = ()) -> set[str]:
-    """Return the volumes and folders that a task writes, and that the next one finds only on the same node."""
-    mounts = (each for each in find_mounted_data(spec) if each.is_local and each.is_writable and each.source)
-    sources = (each.source for each in mounts if ".Task." not in each.template)
-    return {normpath(source) for source in sources if not is_below(source, shared)}
+def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
+    """Return the storage that the cluster's settings declare as shared."""
+    return to_shared_storage(view.get(api.Resource, REBALANCER_STATE))
 
 
-def find_binding_data(spec: api.ServiceSpec, shared: Iterable[str] = ()) -> set[str]:
-    """Return the data to which the replicas of a service return. `shared`: the setting."""
-    labels = spec.annotations.labels
-    if spec.replicated is None or not parse_switch(labels.get(RETURN_TO_DATA, "true")):
-        return set()
-    return find_lasting_data(spec.task, (*shared, *split_list(labels.get(MoveRules.SHARED, ""))))
+def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = ()) -> dict[str, bool]:
+    """Return the volumes and folders that a task writes, and that the next one finds only on the same node.
 
-
-def find_data_nodes(
-    service: api.Service, slot: Sequence[api.Task], shared: Iterable[str], is_allowed: Callable[[api.NodeId], bool]
-) -> tuple[api.NodeId, ...]:
-    """Return `DATA_NODES` for the next task of a slot.
-
-    `slot`: its tasks, oldest first; `shared`: the setting; `is_allowed`: whether a node meets the constraints.
+    Each comes with `DataHome.is_certain`.
     """
-    data = find_binding_data(service.spec, shared)
-    is_rollback = service.update_status is not None and service.update_status.state is api.UpdateState.ROLLBACK_STARTED
-    for task in reversed(sorted(slot, key=is_live)):  # noqa: C413 - the newest of the live ones comes first
-        if data.isdisjoint(find_lasting_data(task.spec)):
-            continue
-        nodes, is_updated = list_data_nodes(task), task.spec != service.spec.task
-        if is_updated and task.node_id and not is_allowed(task.node_id) and (chosen := [*filter(is_allowed, nodes)]):
-            return (chosen[0],)  # A new constraint sends it back, so the right data is there.
-        if task.node_id and api.TaskState.STARTING <= task.status.state != api.TaskState.REJECTED:
-            is_settled = is_updated and not is_rollback and task.status.state is api.TaskState.RUNNING
-            nodes = (task.node_id, *(() if is_settled else nodes))
-        if is_updated and is_rollback:
-            nodes = (*nodes[-1:], *nodes)  # Back to the node that it had before the update.
-        if nodes:
-            return tuple(dict.fromkeys(nodes))[:MOST_NODES]
-    return ()
+    found: dict[str, bool] = {}
+    for mount in find_mounted_data(spec):
+        is_lasting = mount.is_local and mount.is_writable and mount.source and ".Task." not in mount.template
+        if is_lasting and not is_below(mount.source, shared):
+            found[normpath(mount.source)] = mount.is_plain_volume
+    return found
+
+
+def find_binding_data(spec: api.ServiceSpec, shared: Iterable[str] = ()) -> dict[str, bool]:
+    """Return the part of `find_lasting_data` to which the replicas of a service return. `shared`: the setting."""
+    if spec.replicated is None or _read_return(spec) is False:
+        return {}
+    return find_lasting_data(spec.task, (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, ""))))
+
+
+def waits_for_data(task: api.Task) -> bool:
+    """Return whether the scheduler has left the task pending because of local data."""
+    return waits_for_room(task) and task.status.err.startswith(WAITS_FOR)
+
+
+def describe_unready(node: api.Node) -> str:
+    """Return why the node takes no tasks, in one word; empty if it takes some."""
+    if node.status.state is not api.NodeState.READY:
+        return "down" if node.status.state is api.NodeState.DOWN else "disconnected"
+    return {api.Availability.PAUSE: "paused", api.Availability.DRAIN: "drained"}.get(node.spec.availability, "")
+
+
+def describe_ways_out(service: str, slot: int) -> tuple[str, str]:
+    """Return what the operator can do about a replica that waits because of local data."""
+    return (
+        f"'swarmlab service update --give-up-data {slot} {service}' starts it elsewhere, without that data",
+        f"'swarmlab service update --data-node {slot}=NODE {service}' starts it on a node of your choice",
+    )

@@ -57,6 +57,8 @@ class MountedData(NamedTuple):
     is_writable: bool
     #: A template in its source that another node or task fills in differently, so that no storage can share the data.
     template: str = ""
+    #: It is a volume of the driver `local` that stands for no folder.
+    is_plain_volume: bool = False
 
 
 def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
@@ -76,8 +78,9 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
             # The volume of a plugin is known by its name; one of the driver `local` by its device.
             names = (source,) * (is_local or driver.name not in ("", "local"))
             template = find_own_name(*names, *driver.options.values())
+            is_plain = kind == "volume" and is_local and driver.name in ("", "local")
             yield MountedData(
-                named or kind, source, mount.target, is_local or bool(template), not mount.readonly, template
+                named or kind, source, mount.target, is_local or bool(template), not mount.readonly, template, is_plain
             )
 
 

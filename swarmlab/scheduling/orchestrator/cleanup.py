@@ -28,6 +28,7 @@ from swarmlab.scheduling.facts.task_states import (
     slot_of,
     tasks_at,
 )
+from swarmlab.scheduling.moves import predecessor_of, shares_room
 from swarmlab.scheduling.orchestrator.slot_reconciler import last_serving_task
 from swarmlab.scheduling.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
 
@@ -366,7 +367,7 @@ def find_violating_tasks(node: api.Node, view: Snapshot) -> list[tuple[api.Task,
 
     The constraints are the current ones of the service; for a task without a service, its own. Tasks that are ASSIGNED
     or further reserve resources in the order of their age. A task that finds too little is rejected, and reserves
-    nothing.
+    nothing. Neither does one that waits to take the room of its predecessor.
     """
     capacity = _NodeCapacity(node)
     found: list[tuple[api.Task, str]] = []
@@ -375,7 +376,9 @@ def find_violating_tasks(node: api.Node, view: Snapshot) -> list[tuple[api.Task,
         if not wanted or task.status.state >= api.TaskState.COMPLETE:
             continue
         why = _unsuitable(task, node, view)
-        if why is None and task.status.state >= api.TaskState.ASSIGNED:
+        old = view.task(predecessor_of(task))
+        has_own_room = old is None or not (is_live(old) and shares_room(task, old))
+        if why is None and task.status.state >= api.TaskState.ASSIGNED and has_own_room:
             why = capacity.claim(task)
         if why is not None:
             found.append((task, why))

@@ -18,8 +18,9 @@ from swarmlab.framework.component import (
     TimerFired,
 )
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.facts.replica_data import to_replica_data
 from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, node_is_lost, slot_of, tasks_at
-from swarmlab.scheduling.moves import is_move
+from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SlotChanges,
     needs_no_task,
@@ -148,6 +149,11 @@ class Orchestrator(ABC):
                 self._on_node_change(change, obj)
             elif type(obj) is api.Service:
                 self._on_service_change(change, obj)
+            elif type(obj) is api.Resource and (data := to_replica_data(obj)) is not None:
+                # The operator may have sent the replica to another node.
+                service = self._view.by_name(api.Service, data.service)
+                if service is not None and own.get(service.id) is api.Mode.REPLICATED:
+                    self._slots.add(SlotKey(service.id, data.slot))
 
     def _on_task_change(self, change: api.Change, task: api.Task, mode: api.Mode, now: api.Instant) -> None:
         key = slot_of(task, mode)
@@ -165,7 +171,7 @@ class Orchestrator(ABC):
                 # Created by another writer, perhaps in an earlier term and committed only now.
                 self._services.add(task.service_id)
                 self._slots.add(key)
-            elif task.desired_state == api.TaskState.READY or is_move(task):
+            elif task.desired_state == api.TaskState.READY or predecessor_of(task):
                 self._slots.add(key)
         elif self._matters(key, task, old):
             self._slots.add(key)
@@ -178,8 +184,10 @@ class Orchestrator(ABC):
         if state != before:
             if has_stopped(task) and not has_stopped(old):
                 return is_live(task) or key in self._delayed
-            if state == api.TaskState.RUNNING and key in self._doubled:
+            if state in (api.TaskState.READY, api.TaskState.RUNNING) and key in self._doubled:
                 return True
+        if task.status.err != old.status.err and key in self._doubled:
+            return True  # A successor has found no node.
         if task.desired_state != old.desired_state and not is_live(task):
             return task.id not in self._removing
         return task.node_id != old.node_id and must_leave_node(self._view, task)

@@ -135,6 +135,7 @@ class ReplicatedOrchestrator(Orchestrator):
         """
         displaced: dict[api.NodeId, bool] = {}
         active: dict[int, list[api.Task]] = {}
+        has_data = bool(slots and context.data.sources)
         for number, tasks in slots.items():
             live = [task for task in tasks if is_live(task)]
             if not live:
@@ -146,7 +147,8 @@ class ReplicatedOrchestrator(Orchestrator):
             task = live[0]
             if task.node_id not in displaced:
                 displaced[task.node_id] = must_leave_node(self._view, task)
-            if len(live) > 1 or has_stopped(task) or task.desired_state < context.goal or displaced[task.node_id]:
+            must_leave = displaced[task.node_id] or (has_data and context.data.is_misplaced(task))
+            if len(live) > 1 or has_stopped(task) or task.desired_state < context.goal or must_leave:
                 self._slots.add(SlotKey(context.service.id, number))
         return active
 
@@ -258,17 +260,15 @@ class ReplicatedOrchestrator(Orchestrator):
     def _on_task_change(self, change: api.Change, task: api.Task, mode: api.Mode, now: api.Instant) -> None:
         super()._on_task_change(change, task, mode, now)
         old = change.old
-        if not task.annotations.labels:
+        if not is_move(task):
             return
-        if change.kind == api.ChangeKind.CREATED and is_move(task):
+        if change.kind == api.ChangeKind.CREATED:
             self._tracker.track(task, self._view)
         elif change.kind == api.ChangeKind.UPDATED and isinstance(old, api.Task) and is_stop_first(task):
             self._on_stop_first_change(task, old, now)
 
     def _on_stop_first_change(self, new: api.Task, before: api.Task, now: api.Instant) -> None:
-        """Continue a stop-first move, and record its result if the old task is being stopped."""
-        if new.status.state == api.TaskState.READY != before.status.state:
-            self._slots.add(SlotKey(new.service_id, new.slot))
+        """Record the result of a stop-first move if the old task is being stopped."""
         gone = self._view.task(api.TaskId(new.annotations.labels[MOVE_FROM]))
         if (gone is not None and is_live(gone)) or before.status.state >= api.TaskState.RUNNING or not is_live(before):
             return

@@ -1,15 +1,17 @@
-"""Slots of services, and moves in them: replace a task with a new one in the same slot, on a requested node.
+"""Slots of services: restarts, and the one way in which moves, updates and drains replace a running task.
 
-The labels of the new task describe the move, so its whole progress can be read from the store. A move is under way
-while both tasks are live. It ends in one of three ways, each with a record:
+The new task names the old one in a label, so the whole progress can be read from the store. Start-first, the old task
+runs until the new one does. Stop-first, the new task is prepared on its node first, which is the slow part. Then the
+old task is stopped, and the new one starts. If the new task fails before that, the old one goes on. An update tries
+again, and a drain stops the old task all the same.
+
+A move has a requested node, waits until its service allows another disruption, and ends with a record:
 
 * `moved`: the new task runs, and the old one is shut down;
 * `move-failed`: the new task ended, lost its node or took too long; the old one stays;
 * `move-cancelled`: the service changed, the old task ended, or the target no longer fits.
 
-Start-first, the old task runs until the new one does. Stop-first, the new task is prepared on its node first, which is
-the slow part. Once the service allows another disruption, the old task is stopped, and then the new one starts. If the
-new task fails after that, the slot is filled again on its former node.
+If the new task of a stop-first move fails after the old one has stopped, the slot is filled again on its former node.
 """
 
 import random
@@ -22,7 +24,15 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
 from swarmlab.scheduling.facts.job_labels import successor_labels
-from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, has_stopped, is_live
+from swarmlab.scheduling.facts.task_states import (
+    SlotKey,
+    age_key,
+    created_at,
+    has_stopped,
+    is_live,
+    may_be_running,
+    waits_for_room,
+)
 from swarmlab.scheduling.moves import (
     MOVE_CANCELLED,
     MOVE_FAILED,
@@ -34,8 +44,10 @@ from swarmlab.scheduling.moves import (
     MOVED,
     TASK_GONE,
     disruptions_allowed,
+    is_move,
     is_stop_first,
     move_record,
+    predecessor_of,
 )
 from swarmlab.scheduling.orchestrator.slots import (
     ServiceContext,
@@ -53,20 +65,26 @@ def may_stop_old_task(new: api.Task, service: api.Service, view: Snapshot) -> bo
     before = 0
     for task in view.tasks_of(service.id):
         if task.slot < new.slot and is_stop_first(task) and is_live(task) and task.status.state < api.TaskState.RUNNING:
-            old = view.task(api.TaskId(task.annotations.labels[MOVE_FROM]))
+            old = view.task(predecessor_of(task))
             before += old is not None and is_live(old)
     return disruptions_allowed(service, view) > before
 
 
-def move_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
-    """Return the new and the old task of the move in a slot; None if its live tasks are not exactly these two."""
+def find_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
+    """Return a new task and the old one that it replaces; None if the live tasks of the slot are not these two."""
     live = [task for task in slot if is_live(task)]
     if len(live) != 2:
         return None
     for new, old in (live, live[::-1]):
-        if new.annotations.labels.get(MOVE_FROM) == old.id:
+        if predecessor_of(new) == old.id:
             return new, old
     return None
+
+
+def move_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
+    """Return `find_pair`, if the two tasks are those of a move."""
+    pair = find_pair(slot)
+    return pair if pair is not None and is_move(pair[0]) else None
 
 
 #: Why a move cannot begin.
@@ -128,9 +146,18 @@ def reconcile_slot(
 
     `slot` has all tasks, oldest first. If it is not `replaceable`, ended ones are not replaced.
     """
-    move = move_pair(slot)
-    if move is not None:
-        return _reconcile_move(*move, slot, context)
+    pair = find_pair(slot)
+    if pair is not None:
+        new, old = pair
+        if is_move(new):
+            return _end_move(new, old, slot, context) or _hand_over(new, old, slot, context)
+        if context.can_hand_over(old) and not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new)):
+            return _hand_over(new, old, slot, context)
+    elif len(live := [task for task in slot if is_live(task)]) == 1 and replaceable:
+        old = live[0]
+        if context.must_leave(old) and context.can_hand_over(old) and may_restart(old, slot):
+            new = context.new_successor(ids, key, old)
+            return SlotChanges((api.Create(new),), (_restart_record(key, old, new, context.view),), doubled=True)
     return _SlotAnalysis(key, slot, context).result(ids, replaceable=replaceable)
 
 
@@ -154,7 +181,7 @@ class _SlotAnalysis:
                 remaining.append(task)
             elif has_stopped(task):
                 (waiting if self._is_early(task) else gone).append(task)
-            elif must_leave_node(context.view, task):
+            elif context.must_leave(task):
                 gone.append(task)
             else:
                 remaining.append(task)
@@ -185,16 +212,20 @@ class _SlotAnalysis:
         context = self._context
         records: list[Record] = []
         replaced = self._to_replace() if replaceable else None
-        if replaced is not None and not context.start_first:
+        serving = next(filter(context.can_hand_over, self._kept), None)
+        if replaced is not None and serving is None and not context.start_first:
             # The old task may be left from a start-first update, whose rules no longer hold.
             self._surplus, self._kept = self._surplus + self._kept, []
         stopped = sorted(self._gone + self._surplus, key=age_key)
         actions: list[api.Action] = [api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped]
         if replaced is not None:
-            task = context.new_task(ids, self._key, api.TaskState.READY, successor_labels(replaced, context.now))
+            if serving is not None:
+                task = context.new_successor(ids, self._key, serving, is_restart=True)
+            else:
+                task = context.new_task(ids, self._key, api.TaskState.READY, successor_labels(replaced, context.now))
             actions.append(api.Create(task))
             records.append(_restart_record(self._key, replaced, task, context.view))
-        if not self._surplus:
+        if not self._surplus and not any(may_be_running(context.view, task) for task in self._gone):
             # Tasks that are shut down here must stop before another starts in their place. The next pass checks that.
             actions += [
                 api.Update(with_desired_state(task, context.goal))
@@ -261,26 +292,49 @@ def replace_tasks(
 ) -> tuple[api.Action, ...]:
     """Return the changes that replace the dirty tasks of a slot; none if a live task is clean already.
 
-    Start-first, the new task starts while an old one runs; stop-first, after all have stopped.
+    A running task goes on until the new one can take over. Otherwise the new task starts after all have stopped;
+    start-first, one of them stays until it runs.
     """
     live = [task for task in slot if is_live(task)]
     if any(not context.is_dirty(task) for task in live):
         return ()
-    stopped = live
-    if context.start_first and live:
-        keep = preferred_task(live, context)
-        stopped = [task for task in live if task is not keep]
-    waits = bool(live) and not context.start_first
-    new = context.new_task(ids, key, api.TaskState.READY if waits else context.goal)
+    keep = preferred_task(live, context) if live else None
+    if keep is not None and context.can_hand_over(keep):
+        new = context.new_successor(ids, key, keep)
+    elif keep is not None and (not context.start_first or (context.prepares_first and not keep.node_id)):
+        keep, new = None, context.new_task(ids, key, api.TaskState.READY)
+    else:
+        new = context.new_task(ids, key)
+    stopped = [task for task in live if task is not keep]
     return (*(api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped), api.Create(new))
 
 
-def _reconcile_move(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges:
-    """Return the next step of the move in this slot."""
+def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges:
+    """Stop the old task if the new one can take over. Neither has ended."""
     view, now = context.view, context.now
+    stop = SlotChanges((api.Update(with_desired_state(old, api.TaskState.SHUTDOWN)),))
+    if new.status.state == api.TaskState.RUNNING:
+        return stop._replace(records=(end_record(MOVED, new, old, now),)) if is_move(new) else stop
     limit = api.after(created_at(new), MOVE_TIMEOUT)
+    if context.must_leave(old) and (waits_for_room(new) or now >= limit):
+        return stop
+    is_prepared = new.status.state == api.TaskState.READY or MOVE_RELEASES in new.annotations.labels
+    if new.desired_state != api.TaskState.READY or (is_stop_first(new) and not is_prepared):
+        return SlotChanges(again=limit if now < limit else None, doubled=True)
+    if now < (start := restart_time(new, slot, view)):
+        return SlotChanges(again=start, doubled=True)
+    if not is_stop_first(new):
+        return SlotChanges((api.Update(with_desired_state(new, context.goal)),), again=limit, doubled=True)
+    if is_move(new) and not may_stop_old_task(new, context.service, view):
+        return SlotChanges(again=min(limit, api.after(now, MOVE_CHECK_INTERVAL)), doubled=True)
+    return stop
 
-    def end(outcome: str, stopped: Sequence[tuple[api.Task, api.TaskState]], why: str = "") -> SlotChanges:
+
+def _end_move(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges | None:
+    """Return the end of a move that has failed or is cancelled; None if it goes on."""
+    view, now = context.view, context.now
+
+    def end(outcome: str, stopped: Sequence[tuple[api.Task, api.TaskState]], why: str) -> SlotChanges:
         records = (end_record(outcome, new, old, now, why),)
         return SlotChanges(tuple(api.Update(with_desired_state(task, state)) for task, state in stopped), records)
 
@@ -294,19 +348,14 @@ def _reconcile_move(new: api.Task, old: api.Task, slot: Sequence[api.Task], cont
             stopped.append((new, api.TaskState.REMOVE))
         return end(MOVE_CANCELLED, stopped, "the old task ended, or lost its node, first")
     if new.status.state == api.TaskState.RUNNING:
-        return end(MOVED, [(old, api.TaskState.SHUTDOWN)])
-    releases = MOVE_RELEASES in new.annotations.labels
-    ready = is_stop_first(new) and (releases or new.status.state == api.TaskState.READY)
+        return None
     if context.is_dirty(old) or context.is_dirty(new):
         return end(MOVE_CANCELLED, [(new, api.TaskState.REMOVE)], "the service was updated")
-    if now >= limit:
+    if context.data.is_misplaced(old):
+        return end(MOVE_CANCELLED, [(new, api.TaskState.REMOVE)], "the replica was sent to its data")
+    if now >= api.after(created_at(new), MOVE_TIMEOUT):
         return end(MOVE_FAILED, [(new, api.TaskState.REMOVE)], "the new task did not run in time")
-    if ready and may_stop_old_task(new, context.service, view):
-        return SlotChanges(
-            (api.Update(with_desired_state(old, api.TaskState.SHUTDOWN)),),
-            again=min(limit, api.after(now, MOVE_CHECK_INTERVAL)),
-        )
-    return SlotChanges(again=min(limit, api.after(now, MOVE_CHECK_INTERVAL)) if ready else limit, doubled=True)
+    return None
 
 
 def _restart_record(key: SlotKey, old: api.Task, new: api.Task, view: Snapshot) -> Record:
@@ -332,4 +381,6 @@ def _displacement_reason(view: Snapshot, task: api.Task) -> str:
     node = view.node(task.node_id)
     if node is None:
         return "its node was removed"
+    if not must_leave_node(view, task):
+        return "its data is on another node"
     return f"its node is {node.status.state.name}, {node.spec.availability.name}"

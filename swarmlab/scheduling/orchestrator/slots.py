@@ -11,11 +11,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import spread_keys
 from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
-from swarmlab.scheduling.facts.data_nodes import DATA_NODES, find_data_nodes, find_lasting_data, read_shared_storage
+from swarmlab.scheduling.facts.data_nodes import follows_docker, is_attached
+from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
@@ -25,11 +25,10 @@ from swarmlab.scheduling.facts.task_states import (
     is_live,
     newest_task,
     node_is_lost,
-    tasks_at,
 )
-from swarmlab.scheduling.moves import MOVE_TIMEOUT, MOVE_TO, PROMISE_EXTENSION, is_stop_first
+from swarmlab.scheduling.moves import MOVE_ORDER, MOVE_TIMEOUT, REPLACES, STOP_FIRST, is_move, is_stop_first
 
-#: How long a replacement waits for the old task to stop, from its own creation. Source: SwarmKit `restart.go`.
+#: How long a replacement waits for the old task to stop. Source: SwarmKit `restart.go`.
 OLD_TASK_TIMEOUT = api.MINUTE
 
 
@@ -119,16 +118,21 @@ def restart_attempts(task: api.Task, slot: Sequence[api.Task], policy: api.Resta
 def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> api.Instant:
     """Return when a task with desired state READY may start.
 
-    It starts after its delay, and after the earlier tasks of the slot stopped. It waits for them at most a minute after
-    its own creation, and not for tasks of a lost node. After a stop-first move, it waits as long as that may take.
+    It starts after its delay, and after the earlier tasks of the slot stopped. It waits for them at most a minute, and
+    not for tasks of a lost node. After a stop-first move, it waits as long as that may take.
     """
     others = [other for other in slot if other.id != task.id]
     created = created_at(task)
     earliest = api.after(created, restart_delay(task, newest_task(others), view))
-    if any(_is_stopping(other, view) for other in others):
-        longer = MOVE_TIMEOUT + api.stop_grace_period(task.spec) if any(map(is_stop_first, slot)) else 0
-        return max(earliest, api.after(created, api.Duration(OLD_TASK_TIMEOUT + longer)))
-    return earliest
+    stopping = [other for other in others if _is_stopping(other, view)]
+    if not stopping:
+        return earliest
+    since, timeout = created, OLD_TASK_TIMEOUT
+    if any(is_move(each) and is_stop_first(each) for each in slot):
+        timeout += MOVE_TIMEOUT + api.stop_grace_period(task.spec)
+    elif REPLACES in task.annotations.labels:
+        since = max(created, *(other.meta.updated_at or created for other in stopping))  # They ran on at first.
+    return max(earliest, api.after(since, api.Duration(timeout)))
 
 
 def restart_delay(task: api.Task, before: api.Task | None, view: Snapshot) -> api.Duration:
@@ -279,23 +283,28 @@ class ServiceContext:
         )
 
     @cached_property
-    def _shared(self) -> tuple[str, ...] | None:
-        """The storage that the settings call shared; None if the tasks do not return to their data.
+    def prepares_first(self) -> bool:
+        """Whether a running task goes on until its successor can take over. Docker stops it at once."""
+        return not self.mode.is_job and not follows_docker(self.view)
 
-        They do not in a prediction about a cluster that others manage.
-        """
-        if self.mode is not api.Mode.REPLICATED or not find_lasting_data(self.service.spec.task):
-            return None
-        return None if self._is_attached else read_shared_storage(self.view)
+    @cached_property
+    def data(self) -> ServiceData:
+        """Where the local data of its replicas lies."""
+        return ServiceData(self.view, self.service, self.service.spec)
 
-    @property
-    def _is_attached(self) -> bool:
-        return bool(self.view.get(api.Extension, PROMISE_EXTENSION.id)) or is_kubernetes(self.view.cluster())
+    def must_leave(self, task: api.Task) -> bool:
+        """Return whether the node of the task may not keep it, or the operator has sent it to its data elsewhere."""
+        return must_leave_node(self.view, task) or self.data.is_misplaced(task)
+
+    def can_hand_over(self, task: api.Task) -> bool:
+        """Return whether the task serves, and may do so until its successor can take over."""
+        is_running = task.status.state is api.TaskState.RUNNING and is_live(task)
+        return is_running and self.prepares_first and not node_is_lost(self.view.node(task.node_id))
 
     def find_branch(self, node_id: api.NodeId) -> tuple[str, ...]:
         """Return the node's value for each placement preference. Docker reads none when it scales down."""
         placement, node = self.service.spec.task.placement, self.view.node(node_id)
-        if placement is None or not placement.preferences or self._is_attached:
+        if placement is None or not placement.preferences or is_attached(self.view):
             return ()
         keys = spread_keys(tuple(each.spread.spread_descriptor for each in placement.preferences if each.spread))
         return tuple(node_attribute(node, canonical_key(key) or key) if node is not None else "" for key in keys)
@@ -308,14 +317,6 @@ class ServiceContext:
         labels: Mapping[str, str] | None = None,
     ) -> api.Task:
         """Return a new task for the slot. Its desired state is the goal; READY if it must wait."""
-        if self._shared is not None and MOVE_TO not in (labels or ()):
-            nodes = find_data_nodes(
-                self.service,
-                tasks_at(self.view, key),
-                self._shared,
-                lambda node: self.node_is_suitable(self.view.node(node)),
-            )
-            labels = {**(labels or {}), DATA_NODES: ",".join(nodes)} if nodes else labels
         return replace(
             self._pattern,
             id=api.TaskId(api.new_id(ids)),
@@ -324,6 +325,12 @@ class ServiceContext:
             desired_state=self.goal if desired is None else desired,
             annotations=api.Annotations(labels=labels) if labels else self._pattern.annotations,
         )
+
+    def new_successor(self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False) -> api.Task:
+        """Return a task that is prepared while the old one runs. A restart has to wait for its delay."""
+        if self.start_first and not self.data.is_misplaced(old):
+            return self.new_task(ids, key, api.TaskState.READY if is_restart else None, {REPLACES: old.id})
+        return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, MOVE_ORDER: STOP_FIRST})
 
     def is_dirty(self, task: api.Task) -> bool:
         """Return whether the task differs from the spec of the service.

@@ -4,8 +4,9 @@ A `Rollout` tracks the slots to replace, the slots under way, and the state of t
 a new leader, `restore` reads from the store which slots are done and which are under way, and the failed new tasks that
 are still in the history of their slots.
 
-Two rules that SwarmKit lacks: a paused rollback stays paused; and a new task counts as failed if it does not run within
-the monitor time plus ten minutes. The service label `swarmlab.update.timeout` replaces the ten minutes.
+Three rules that SwarmKit lacks. A paused rollback stays paused. A new task counts as failed if it does not run within
+the monitor time plus ten minutes, or plus the service label `swarmlab.update.timeout`. And a replica that had no node
+is replaced first; if it then waits again, the update goes on without it.
 """
 
 import heapq
@@ -17,7 +18,16 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, is_live, tasks_at
+from swarmlab.scheduling.facts.task_states import (
+    SlotKey,
+    created_at,
+    ended_at,
+    has_stopped,
+    is_live,
+    tasks_at,
+    waits_for_room,
+)
+from swarmlab.scheduling.moves import REPLACES
 from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown
 
 #: Time for a new task to run, in addition to the monitor time, before it counts as failed.
@@ -49,6 +59,10 @@ class Rollout:
         self._configure(context)
         #: Slots that have not begun, in order.
         self._waiting: dict[SlotKey, None] = {}
+        #: Those of them without a task on a node. They begin at once.
+        self._unplaced: list[SlotKey] = []
+        #: New tasks that wait for a node, and have taken no running task away.
+        self._parked: set[api.TaskId] = set()
         #: {slot under way: its new task}
         self._active: dict[SlotKey, api.TaskId] = {}
         #: {finished slot that still counts against the parallelism: until when}
@@ -71,6 +85,7 @@ class Rollout:
         self._monitor = monitor_time(config)
         self._timeout = api.Duration(self._monitor + timeout_of(context.service))
         self._rollback = context.rolling_back
+        self._passes_waiting = context.prepares_first
 
     def is_same_update(self, context: ServiceContext) -> bool:
         """Return whether this is still the requested update. Its rules may have changed."""
@@ -86,15 +101,17 @@ class Rollout:
         context: ServiceContext,
         dirty: Iterable[SlotKey],
         halfway: Mapping[SlotKey, api.Task],
-        kept: Iterable[SlotKey],
+        kept: Mapping[SlotKey, Sequence[api.Task]],
     ) -> None:
         """Update the slots to replace from the store.
 
         In `dirty` slots, all tasks are dirty; in `halfway` ones, a new task is replacing an old one. The service still
-        has the `kept` ones.
+        has the `kept` ones, with these tasks.
         """
         self._configure(context)
         self._waiting = dict.fromkeys(sorted(dirty))
+        if self._passes_waiting:
+            self._unplaced = [key for key in self._waiting if _is_unplaced(kept[key])]
         staying = set(kept)
         self._active = {key: task for key, task in self._active.items() if key in staying and key not in self._waiting}
         self._slots = (self._slots & staying) | self._waiting.keys()
@@ -129,10 +146,18 @@ class Rollout:
             if self._failed_before(first):
                 self._fail(first.id)
             last = mine[-1]
-            if last.status.state < api.TaskState.RUNNING and is_live(last):
+            if self._may_park(last, tasks):
+                self._running_since.setdefault(last.id, None)
+                self._parked.add(last.id)
+            elif last.status.state < api.TaskState.RUNNING and is_live(last):
                 self._begin(key, last)
             elif last.status.state == api.TaskState.RUNNING:
                 self._end(key, ended_at(last))
+
+    def _may_park(self, task: api.Task, slot: Sequence[api.Task]) -> bool:
+        """Return whether the new task waits for a node in place of one that did not run either."""
+        is_alone = REPLACES not in task.annotations.labels and sum(map(is_live, slot)) == 1
+        return self._passes_waiting and waits_for_room(task) and is_alone
 
     def _failed_before(self, task: api.Task) -> bool:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
@@ -156,6 +181,14 @@ class Rollout:
             self._begin(key, task)
             return True
         state = task.status.state
+        if is_active and task.status.err and self._may_park(task, tasks_at(view, key)):
+            del self._active[key]
+            self._parked.add(task.id)
+            return True
+        if task.id in self._parked and (task.node_id or not is_live(task)):
+            self._parked.remove(task.id)
+            self._begin(key, task, now)
+            is_active = True
         if (
             (state == old.status.state and task.desired_state == old.desired_state)
             or task.id not in self._running_since
@@ -191,11 +224,11 @@ class Rollout:
         elif new[-1].status.state < api.TaskState.RUNNING:
             self._begin(key, new[-1])
 
-    def _begin(self, key: SlotKey, task: api.Task) -> None:
+    def _begin(self, key: SlotKey, task: api.Task, since: api.Instant | None = None) -> None:
         self._active[key] = task.id
         self._running_since.setdefault(task.id, None)
         self._slots.add(key)
-        start = max(created_at(task), self._begun_at)
+        start = since or max(created_at(task), self._begun_at)
         heapq.heappush(self._limits, (api.after(start, self._timeout), key, task.id))
 
     def _end(self, key: SlotKey, at: api.Instant) -> None:
@@ -237,7 +270,8 @@ class Rollout:
         if self._config.parallelism == 0:
             return list(self._waiting)
         room = self._config.parallelism - len(self._active) - len(self._cooling)
-        return list(islice(self._waiting, max(0, room)))
+        self._unplaced = [key for key in self._unplaced if key in self._waiting]
+        return self._unplaced or list(islice(self._waiting, max(0, room)))
 
     def decide(self, service: api.Service, now: api.Instant) -> RolloutDecision | None:
         """Return the service with its next status, or its previous spec for a rollback; None if nothing changes."""
@@ -257,8 +291,13 @@ class Rollout:
         return None
 
     def is_finished(self, now: api.Instant) -> bool:
-        """Return whether all slots are done and the monitor time of the last one is over."""
-        return not self.is_active and (self._last_done is None or now >= self._last_done + self._monitor)
+        """Return whether all slots are done and the monitor time of the last one is over.
+
+        Replicas that wait for a node do not count, unless no new task has started at all.
+        """
+        if self._last_done is None:
+            return not self.is_active and not self._parked
+        return not self.is_active and now >= self._last_done + self._monitor
 
     def _decisive_failure(self) -> str | None:
         """Return the latest failure if there are too many and they stop the update; otherwise None."""
@@ -290,6 +329,11 @@ class Rollout:
             )
         message = f"update paused due to {failure}"
         return replace(service, update_status=replace(status, state=api.UpdateState.PAUSED, message=message))
+
+
+def _is_unplaced(slot: Sequence[api.Task]) -> bool:
+    live = [task for task in slot if is_live(task)]
+    return bool(live) and all(map(waits_for_room, live))
 
 
 def is_in_progress(service: api.Service) -> bool:

@@ -7,15 +7,14 @@ Only `group_tasks` is tuned for speed; its docstring has the plain code that it 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import filterfalse
 from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.scheduling.facts.data_nodes import DATA_NODES
 from swarmlab.scheduling.facts.task_states import age_key
-from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.moves import MOVE_TO, REPLACES
 from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
@@ -41,6 +40,11 @@ class TaskBatch(api.Value, frozen=True):
             TaskBatch(self.id, self.tasks[:count], self.names[:count]),
             TaskBatch(self.id, self.tasks[count:], self.names[count:]),
         )
+
+    def without(self, names: Container[api.TaskId]) -> "TaskBatch":
+        """Return the batch without these tasks."""
+        tasks = tuple(task for task in self.tasks if task.id not in names)
+        return TaskBatch(self.id, tasks, tuple(task.id for task in tasks))
 
 
 class PendingTasks:
@@ -79,6 +83,10 @@ class PendingTasks:
         """Return why the last round left the task pending."""
         return self._codes.get(task, "queued")
 
+    def has_code(self, code: api.ReasonCode) -> bool:
+        """Return whether the last round has left a task pending for this reason."""
+        return code in self._codes.values()
+
     def count_codes(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks by the reason why they are pending."""
         return Counter(map(self.code_of, self.tasks))
@@ -95,7 +103,7 @@ class PendingTasks:
         preassigned: list[api.Task] = []
         moving: list[api.Task] = []
         ending: list[api.Task] = []
-        returning: list[api.Task] = []
+        successors: set[api.TaskId] = set()
         for task_id in sorted(self.tasks if only is None else only):
             task = self.tasks[task_id]
             labels = task.annotations.labels
@@ -109,10 +117,10 @@ class PendingTasks:
                 moving.append(task)
             else:
                 unassigned.append(task)
-                if labels and DATA_NODES in labels:
-                    returning.append(task)
+                if labels and REPLACES in labels:
+                    successors.add(task.id)
         return RoundTasks(
-            to_batches(group_tasks(unassigned)), to_batches(group_tasks(preassigned)), moving, ending, returning
+            to_batches(group_tasks(unassigned)), to_batches(group_tasks(preassigned)), moving, ending, successors
         )
 
 
@@ -127,8 +135,8 @@ class RoundTasks(NamedTuple):
     moving: list[api.Task]
     #: They were stopped before they had a node.
     ending: list[api.Task]
-    #: Those of `unassigned` that have data on a node.
-    returning: list[api.Task]
+    #: Those of `unassigned` that replace a task in an update or a drain.
+    successors: set[api.TaskId]
 
 
 def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:

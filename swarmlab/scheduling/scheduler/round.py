@@ -5,8 +5,11 @@ round, when its changes are committed.
 
 **The idea.** Equal tasks form a group, which a strategy places in one call. After each placement the round continues on
 the branch of its view that has these tasks, so it never hands out room twice. The tasks with the least choice come
-first: those that have their node already, those that return to their data, those that need any node, and last the new
-tasks of moves, which can be dropped.
+first: those that have their node already, those that return to their data or replace a task, those that need any node,
+and last the new tasks of moves, which can be dropped.
+
+The place of a task that is being replaced belongs to its slot. So it counts for all other tasks until its successor has
+a node, and each successor is placed by itself, on a branch without its own predecessor.
 
 A task that stays pending gets its reason after all groups were placed, so that the reason is still true.
 """
@@ -34,10 +37,21 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
-from swarmlab.scheduling.facts.data_nodes import list_data_nodes
-from swarmlab.scheduling.facts.task_states import UNCHECKED
-from swarmlab.scheduling.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
+from swarmlab.scheduling.facts.data_nodes import WAITS_FOR, DataHome, find_longest_wait
+from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.task_states import UNCHECKED, created_at
+from swarmlab.scheduling.moves import (
+    MOVE_AHEAD,
+    MOVE_FROM,
+    MOVE_REASON,
+    MOVE_RELEASES,
+    MOVE_TO,
+    REPLACES,
+    is_stop_first,
+    predecessor_of,
+)
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.scheduling.scheduler.blocked_successors import BlockedSuccessor, find_tasks_to_stop
 from swarmlab.scheduling.scheduler.columns.demand import (
     choose_units,
     held_units,
@@ -49,6 +63,15 @@ from swarmlab.scheduling.scheduler.columns.demand import (
 )
 from swarmlab.scheduling.scheduler.columns.devices import DeviceChoice
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
+from swarmlab.scheduling.scheduler.data_return import (
+    DATA,
+    describe_wait,
+    list_stopping,
+    may_hold_room,
+    refuse_other_volumes,
+    shares_volumes,
+    will_take,
+)
 from swarmlab.scheduling.scheduler.decision_history import (
     MAX_RECORDS,
     DecisionHistory,
@@ -61,7 +84,7 @@ from swarmlab.scheduling.scheduler.decision_history import (
 )
 from swarmlab.scheduling.scheduler.filters import count_shortages, pending_code, pending_reason
 from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage, plan_with_gangs
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch, group_tasks, to_batches
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.scheduling.scheduler.pods.pod_batches import merge_steps
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -92,6 +115,8 @@ class SchedulingRound:
     def __init__(self, columns: NodeColumns, view: SchedulerView, host: Host, history: DecisionHistory | None) -> None:
         #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
         self.retry_after: api.Duration | None = None
+        #: When the first limited wait for data ends; None if there is none.
+        self.retry_at: api.Instant | None = None
         #: Ids of the groups that their strategy is still planning.
         self.deferred: tuple[str, ...] = ()
         self._columns = columns
@@ -113,6 +138,9 @@ class SchedulingRound:
         self._confirmed = replace(self._assigned, message=CONFIRMED)
         #: {task that cannot return to its data: that node and why not, as fields of an event}
         self._displaced: dict[api.TaskId, dict[str, str]] = {}
+        #: {successor without a node: the group and the node of its predecessor, which counts until then}
+        self._leaving: dict[api.TaskId, tuple[Group, int]] = {}
+        self._blocked: list[BlockedSuccessor] = []
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
 
@@ -127,16 +155,17 @@ class SchedulingRound:
         is_long = pending_tasks.count_refused() >= LEAST_BACKLOG
         shortcuts = self._host.shortcuts if is_long and not self._host.hooks.gangs else None
         changed = backlog.keep(pending_tasks.tasks) if backlog and shortcuts else None
-        unassigned, preassigned, moving, ending, returning = pending_tasks.for_round(changed)
+        unassigned, preassigned, moving, ending, successors = pending_tasks.for_round(changed)
         for task in ending:
             self._end_task(task)
+        self._leaving = dict(self._find_leaving())
+        self._count_on_nodes(self._leaving.values(), 1)
         for batch in preassigned:
-            self._confirm(batch, pending_tasks)
-        sizes = {batch.tasks[0].service_id: len(batch.tasks) for batch in unassigned} if returning else {}
-        returning = [task for task in returning if not self._lacks_gang(task, sizes.get(task.service_id, 1))]
-        if decided := {task.id for task in returning if self._return_to_data(task)}:
-            others = (task for batch in unassigned for task in batch.tasks if task.id not in decided)
-            unassigned = to_batches(group_tasks(sorted(others, key=lambda task: task.id)))
+            with self._in_place_of(batch.tasks if self._leaving else ()):
+                self._confirm(batch, pending_tasks)
+        unassigned = self._place_singles(unassigned, successors, deferred, pending_tasks)
+        for old in find_tasks_to_stop(self._view, self._blocked):
+            self.actions.append((api.Update(replace(old, desired_state=api.TaskState.SHUTDOWN)),))
         if self._host.hooks.queues:
             unassigned = [
                 batch for batch in unassigned if not job_of(batch.tasks[0]) and batch.tasks[0].job_iteration is None
@@ -145,81 +174,166 @@ class SchedulingRound:
         if backlog and shortcuts:
             backlog.add(unassigned, self._snapshot)
             offers = backlog.offer(shortcuts, lambda: self._view.table)
-        leaving = [*self._find_leaving()] if self._view.replaced_tasks else []
-        self._count_on_nodes(leaving, 1)
         # The reasons are those after all placements.
         for unplaced in [unplaced for batches in offers for unplaced in self._place(batches, pending_tasks)]:
             self._give_reason(unplaced, pending_tasks)
-        self._count_on_nodes(leaving, -1)
+        self._count_on_nodes([self._leaving.pop(task.id) for task in moving if task.id in self._leaving], -1)
         for task in moving:
             self._move(task)
 
-    def _lacks_gang(self, task: api.Task, count: int) -> bool:
-        """Return whether the task is in a gang whose `count` equal tasks do not fit in place of the old ones."""
+    def _place_singles(
+        self,
+        batches: Sequence[TaskBatch],
+        successors: Collection[api.TaskId],
+        deferred: Collection[str],
+        pending_tasks: PendingTasks,
+    ) -> list[TaskBatch]:
+        """Decide about the tasks with data on a node, and then about those that need a branch of their own.
+
+        Return the batches of all others.
+        """
+        singles: list[tuple[TaskBatch, ServiceData, DataHome | None]] = []
+        for batch in batches:
+            first, container = batch.tasks[0], batch.tasks[0].spec.container
+            if not successors and not (container is not None and container.mounts):
+                continue
+            service = self._snapshot.service(first.service_id)
+            if service is None or self._lacks_gang(batch, service):
+                continue
+            data = ServiceData(self._snapshot, service, replace(service.spec, task=first.spec))
+            for task in (task for task in batch.tasks if data.sources or task.id in successors):
+                name = batch.id if len(batch.tasks) == 1 else f"{batch.id}/{task.id}"
+                singles.append((TaskBatch(name, (task,), (task.id,)), data, data.find_home(task.slot)))
+        decided = {one.names[0] for one, _, home in singles if home and self._return_to_data(one, home, pending_tasks)}
+        #: Services of which a new replica has found no node without the volume of another one.
+        crowded: set[api.ServiceId] = set()
+        for one, data, home in singles:
+            if one.names[0] not in decided and (
+                one.id in deferred or self._place_single(one, data, crowded, pending_tasks, is_new=home is None)
+            ):
+                decided.add(one.names[0])
+        return [rest for batch in batches if (rest := batch.without(decided)).tasks] if decided else [*batches]
+
+    def _lacks_gang(self, batch: TaskBatch, service: api.Service) -> bool:
+        """Return whether the tasks are in a gang, and do not all fit in place of the old ones."""
         if not self._host.hooks.gangs:
             return False
-        group = to_group(f"gang:{task.id}", task, self._snapshot.service(task.service_id), count)
-        stopping = _list_stopping(self._snapshot.tasks_of(task.service_id))
-        return bool(self._host.gang(group)) and self._view.without_tasks(stopping).total_room(group) < count
+        group = to_group(f"gang:{batch.id}", batch.tasks[0], service, len(batch.tasks))
+        old = [predecessor_of(task) for task in batch.tasks if task.id in self._leaving]
+        old += list_stopping(self._snapshot.tasks_of(service.id))
+        return bool(self._host.gang(group)) and self._view.without_tasks(old).total_room(group) < group.count
 
-    def _return_to_data(self, task: api.Task) -> bool:
-        """Place a task on the node with its data, or let it wait for that. Return False if it needs another node."""
-        view, home, service = self._view, list_data_nodes(task)[0], self._snapshot.service(task.service_id)
-        node, place, why = self._snapshot.node(home), view.nodes.index(home), "the node is gone"
-        if service is not None and node is not None and place is not None:
-            group = view.register_group(to_group(f"data:{task.id}", task, service, 1))
-            refusals = [each for each in view.refusals(group) if each.mask[place]]
+    def _return_to_data(self, one: TaskBatch, home: DataHome, pending_tasks: PendingTasks) -> bool:
+        """Place a task on the node with its data, or let it wait for that. Return False if it may take another node."""
+        task, node, place = one.tasks[0], self._snapshot.node(home.node), self._view.nodes.index(home.node)
+        service = self._snapshot.service(task.service_id)
+        assert service is not None, "its data was found by the service"
+        if node is None or place is None:
+            self._displaced[task.id] = {"node": home.node, "hostname": "", "why": "its data was given up"}
+            return False
+        group = self._view.register_group(to_group(f"data:{task.id}", task, service, 1))
+        with self._in_place_of(one.tasks):
+            refusals = [each for each in self._view.refusals(group) if each.mask[place]]
             if not refusals:
                 placement = Placement(group.id, np.array([place]), np.ones(1, np.int64))
-                self._assign_all(
-                    group, placement, TaskBatch(group.id, (task,), (task.id,)), placement.nodes, self._assigned, None
-                )
+                self._assign_all(group, placement, one, placement.nodes, self._assigned, None)
                 self._add_record("placed", group, None, placement, 0)
                 return True
-            if self._awaits_node(group, node, place):
-                text = f"it waits for {api.node_name(node)}, which has its local data"
-                self._leave_pending(group, (task,), (text,), (api.Shortage("data", text, 0),), None)
-                # No other task of the round may take its place.
-                amounts = Reservation(
-                    nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes
-                )
-                held = view.register_group(replace(group, id=f"held:{task.id}", reservation=amounts))
-                self._count_on_nodes([(held, place)], 1)
-                return True
+            text = describe_wait(self._view, group, home, node, place)
+        longest = find_longest_wait(service.spec, home, node)
+        if longest is not None and self._now < (end := api.after(created_at(task), longest)):
+            self.retry_at = min(self.retry_at or end, end)
+            text += f", for at most {api.format_duration(longest)}"
+        elif longest is not None and not will_take(self._view, group, node, place):
             why = str(_refusal_reason(refusals, place))
-        self._displaced[task.id] = {"node": home, "hostname": api.node_name(node) if node else "", "why": why}
-        return False
+            self._displaced[task.id] = {"node": node.id, "hostname": api.node_name(node), "why": why}
+            return False
+        self._await_data(group, task, text, pending_tasks)
+        if task.id in self._leaving:
+            self._note_blocked(task, group, place)
+        elif may_hold_room(self._view, group, place):
+            amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
+            held = self._view.register_group(replace(group, id=f"held:{task.id}", reservation=amounts))
+            self._count_on_nodes([(held, place)], 1)
+        return True
 
-    def _awaits_node(self, group: Group, node: api.Node, place: int) -> bool:
-        """Return whether the node takes the group once its stopping tasks have ended, or it is connected again."""
-        stopping = _list_stopping(self._snapshot.tasks_on(node.id))
-        # Such a task holds its resources and ports, but no longer counts. So its removal is only about those.
-        lacks_room = any(
-            each.mask[place] and each.kind == "room" for each in self._view.without_tasks(stopping).refusals(group)
-        )
-        is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
-        may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
-        passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
-        return all(passing.get(each.kind) for each in self._view.refusals(group) if each.mask[place])
+    def _await_data(self, group: Group, task: api.Task, text: str, pending_tasks: PendingTasks) -> None:
+        pending_tasks.set_codes([(task.id, DATA)])
+        self._leave_pending(group, (task,), (text,), (api.Shortage(DATA, text, 0),), None)
 
-    def _find_leaving(self) -> Iterator[tuple[Group, int]]:
-        """Yield the group and the node of each task that a rule may count, and whose move has no node yet.
+    def _place_single(
+        self,
+        one: TaskBatch,
+        data: ServiceData,
+        crowded: set[api.ServiceId],
+        pending_tasks: PendingTasks,
+        *,
+        is_new: bool,
+    ) -> bool:
+        """Decide about a successor, or a task that must avoid the volumes of other replicas. Return False for others.
 
-        It still counts for other tasks. If one of them took its place in a limit, the move would be dropped, and the
-        limit exceeded.
+        A replica that has left its data shares a volume only if others do. A new one does if no other node is left.
+        """
+        task, group = one.tasks[0], self._to_group(one, pending_tasks)
+        assert group is not None, "its service exists"
+        is_successor = task.id in self._leaving
+        if not is_successor and self._host.hooks.gangs and self._host.gang(group):
+            return False  # A gang is planned as a whole.
+        with self._in_place_of(one.tasks):
+            taken: list[Refusals] = []
+            if data.has_rival_replicas and not (is_new and task.service_id in crowded):
+                taken = [refuse_other_volumes(self._view, data, task)]
+                room = self._view.capacity(group)
+                if not room[~taken[0].mask].any():
+                    if room.any() and not is_new and not shares_volumes(data):
+                        self._await_data(group, task, f"{WAITS_FOR}a node without the {taken[0].reason}", pending_tasks)
+                        return True
+                    crowded.add(task.service_id)
+                    taken = []
+            if not taken and REPLACES not in task.annotations.labels:
+                return False
+            if is_successor and not self._view.capacity(group).any():
+                self._note_blocked(task, group, None)
+            with self.refusing(taken):
+                for unplaced in self._place([one], pending_tasks):
+                    self._give_reason(unplaced, pending_tasks)
+        return True
+
+    def _note_blocked(self, task: api.Task, group: Group, place: int | None) -> None:
+        old = self._snapshot.task(predecessor_of(task))
+        if old is not None and task.id in self._leaving and is_stop_first(task):
+            self._blocked.append(BlockedSuccessor(old, group, place))
+
+    @contextmanager
+    def _in_place_of(self, tasks: Sequence[api.Task]) -> Iterator[None]:
+        """Make the decisions of the context without the predecessors of these tasks. Stop-first, their room is free."""
+        names = [task.id for task in tasks if task.id in self._leaving]
+        before = (self._snapshot.task(predecessor_of(task)) for task in tasks if is_stop_first(task))
+        sharing = [old for old in before if old is not None and occupies_node(old)]
+        self._count_on_nodes([self._leaving[name] for name in names], -1)
+        if sharing:
+            self._view = self._view.with_room_of(sharing, 1)
+        yield
+        if sharing:
+            self._view = self._view.with_room_of(sharing, -1)
+        self._count_on_nodes([self._leaving[name] for name in names if name in self._leaving], 1)
+
+    def _find_leaving(self) -> Iterator[tuple[api.TaskId, tuple[Group, int]]]:
+        """Yield the items of `_leaving`. A task that moves is among them only if a rule may count it.
+
+        If another task took its place in a limit, its successor would find none, or the limit would be exceeded.
         """
         view, stored, hooks = self._view, self._snapshot.task, self._host.hooks
         for old, new in ((stored(old), stored(new)) for old, new in view.replaced_tasks.items()):
-            if not (old and new) or new.node_id or MOVE_TO not in new.annotations.labels:
+            if not (old and new) or occupies_node(new) or (place := view.nodes.index(old.node_id)) is None:
                 continue
             group = to_group(f"leaving:{old.id}", old, self._snapshot.service(old.service_id), 1)
-            is_counted = hooks.limits or hooks.filters or any(each.term.avoid for each in view.binding_terms(group))
-            if (
-                is_counted
-                and view.pod_preferences(group) is None
-                and (place := view.nodes.index(old.node_id)) is not None
-            ):
-                yield view.register_group(replace(group, reservation=Reservation(), host_ports=())), place
+            is_counted = REPLACES in new.annotations.labels
+            if MOVE_TO in new.annotations.labels and view.pod_preferences(group) is None:
+                has_terms = any(each.term.avoid for each in view.binding_terms(group))
+                is_counted = bool(hooks.limits or hooks.filters or has_terms)
+            if is_counted:
+                yield new.id, (view.register_group(replace(group, reservation=Reservation(), host_ports=())), place)
 
     def _count_on_nodes(self, tasks: Iterable[tuple[Group, int]], count: int) -> None:
         for group, place in tasks:
@@ -292,6 +406,8 @@ class SchedulingRound:
             self._assign_all(group, placement, confirmed, np.array(places, np.int64), self._confirmed, None)
             self._add_record("confirmed", group, None, placement, len(refused))
         if refused:
+            for task, place in refused:
+                self._note_blocked(task, group, place)
             found = self._view.refusals(group)
             reasons = {place: _refusal_reason(found, place) for _, place in refused}
             pending_tasks.set_codes((task.id, reasons[place].code) for task, place in refused)
@@ -313,7 +429,7 @@ class SchedulingRound:
         if self._view.real_time:
             later = self._host.think(requested, self._view)
             if later.groups:
-                self.retry_after, self.deferred = later.after, later.groups
+                self.retry_after, self.deferred = later.after, (*self.deferred, *later.groups)
                 requested = [group for group in requested if group.id not in later.groups]
                 if not requested:
                     return []
@@ -373,7 +489,7 @@ class SchedulingRound:
                 batch, left[group.id] = left[group.id].split(total)
                 if total > len(places):
                     places = places.repeat(placement.counts)
-                if has_replaced_tasks:
+                if has_replaced_tasks and total + len(left[group.id].tasks) > 1:
                     places = self._keep_places(group, batch.tasks, places.tolist())
                 self._assign_all(
                     group, placement, batch, places, self._assigned, strategy, plan.proof, recorded=group.id in recorded
@@ -482,13 +598,15 @@ class SchedulingRound:
         devices: DeviceChoice = self._view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self._view = self._view.after(placement)
         nodes = self._node_ids[places].tolist()
+        for name in names if self._leaving else ():
+            self._leaving.pop(name, None)
         if missing := self._host.find_missing_rules(group):
             tasks = tuple(_with_label(task, UNCHECKED, ",".join(missing)) for task in tasks)
             self.records.append(
                 Record("placed-without-rule", {"service": group.service_name, "plugins": missing, "tasks": len(tasks)})
             )
         for task, node in zip(tasks, nodes, strict=True) if self._displaced else ():
-            if task.id in self._displaced and node != list_data_nodes(task)[0]:
+            if task.id in self._displaced and node != self._displaced[task.id]["node"]:
                 fields = {"service": group.service_name, "slot": task.slot, "task": task.id, "to": node}
                 self.records.append(Record("data-left-behind", fields | self._displaced[task.id]))
         if missing or group.reservation.generic or devices or (group.job and group.service):
@@ -613,11 +731,6 @@ class SchedulingRound:
                 **result,
             )
         )
-
-
-def _list_stopping(tasks: Iterable[api.Task]) -> list[api.TaskId]:
-    """Return the tasks that are to stop, and still hold their room."""
-    return [task.id for task in tasks if occupies_node(task) and not is_active(task)]
 
 
 def _with_label(task: api.Task, key: str, value: str) -> api.Task:

@@ -32,11 +32,14 @@ from swarmlab.plugin import (
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.scheduling.facts.replica_data import DATA_KIND
+from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.backlog import Backlog
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
+from swarmlab.scheduling.scheduler.data_return import DATA
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
@@ -68,7 +71,7 @@ TICK = "tick"
 _PENDING, _REMOVED = api.TaskState.PENDING, api.ChangeKind.REMOVED  # Compared for every task of every commit.
 #: Timer that checks whether the plan evaluation has finished.
 EVALUATION_TICK = "judged"
-#: Timer of the queue, and of `Plan.retry_at`.
+#: Timer of the queue, of `Plan.retry_at`, and of the end of a wait for data.
 QUEUE_TICK = "queue"
 
 
@@ -359,6 +362,10 @@ class Scheduler:
                 return self._columns.has_attraction and occupies_node(new)
             # A task that is shutting down keeps its resources, but no longer counts for `max_replicas`.
             return not occupies_node(new) or (is_active(was) and not is_active(new))
+        if isinstance(new, api.Resource):
+            # Where data lies, or which storage is shared, matters only to a task that waits for it.
+            is_about_data = new.kind == DATA_KIND or new.id == REBALANCER_STATE
+            return is_about_data and self._pending_tasks.has_code(DATA)
         return isinstance(new, api.Node) or (isinstance(new, api.Service) and change.kind is not api.ChangeKind.CREATED)
 
     def _select_strategies(self, cluster: api.Cluster | None, old: api.StoreObject | None) -> Sequence[Effect]:
@@ -433,7 +440,11 @@ class Scheduler:
         else:
             queue.decide(scheduling_round, self._pending_tasks)
             self._dirty |= queue.is_due
-        first = min(self._host.retry_at or NEVER, (queue.next_turn if queue else None) or NEVER)
+        first = min(
+            self._host.retry_at or NEVER,
+            scheduling_round.retry_at or NEVER,
+            (queue.next_turn if queue else None) or NEVER,
+        )
         self.next_turn = first if first < NEVER else None
         if self.next_turn is None:
             return [CancelTimer(QUEUE_TICK)] if queue or had_timer else ()

@@ -298,10 +298,8 @@ class SchedulerView(StepwiseView):
             refused += affinity.hard_refusals(group, terms, table)
         if root.has_limits:
             refused += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
-        if root.needs_all_rules and (missing := root.host.find_missing_rules(group)):
-            refused.append(
-                Refusals(table.ready, f"the rule of {missing[0]} does not work", plugin="moves", kind="closed")
-            )
+        if root.needs_all_rules and (why := root.host.explain_distrust(group)):
+            refused.append(Refusals(table.ready, why, plugin="moves", kind="closed"))
         if rules.has_last_refusals:
             refused += rules.last_refusals(group, table, refused)
         return refused
@@ -722,6 +720,14 @@ class SchedulerView(StepwiseView):
                     continue
             table = self._with_move(table, name, None)
         table = table.with_released(released) if released else table
+        return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
+
+    def with_room_of(self, tasks: Iterable[api.Task], sign: int) -> "SchedulerView":
+        """Return the branch in which the CPUs, the memory and the ports of tasks are free (1), or used again (-1)."""
+        table = self.table
+        for task in tasks:
+            if (place := table.index(task.node_id)) is not None:
+                table = table.with_room(task, place, sign)
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":

@@ -21,6 +21,7 @@ from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.moves import MOVE_TO, MovesRequested
 from swarmlab.scheduling.orchestrator import (
     ConstraintEnforcer,
+    DataKeeper,
     GlobalOrchestrator,
     JobsOrchestrator,
     ReplicatedOrchestrator,
@@ -177,6 +178,7 @@ class OrchestratorHarness:
             return lambda source, effect: port(source, effect) if term == self.seed else None
 
         components = [
+            DataKeeper(),
             ReplicatedOrchestrator(ids),
             GlobalOrchestrator(ids),
             JobsOrchestrator(ids),

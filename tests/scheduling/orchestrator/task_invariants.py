@@ -1,8 +1,10 @@
 """Invariants of tasks, which hold after every commit of any component."""
 
+from itertools import permutations
+
 from swarmlab.api import Change, ChangeKind, Instant, Service, Task, TaskState
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.moves import MOVE_TO
+from swarmlab.scheduling.moves import MOVE_TO, REPLACES, is_stop_first, predecessor_of
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 
 LIVE = TaskState.COMPLETE
@@ -62,7 +64,12 @@ def _check_slot(task: Task, service: Service, view: Snapshot, writer: str, now: 
         slot = [other for other in slot if other.job_iteration == task.job_iteration]
     if len(slot) > 2:
         raise InvariantError(f"{len(slot)} live tasks in slot {task.slot} of {service.id}: {[t.id for t in slot]}")
-    moves = any(MOVE_TO in other.annotations.labels for other in slot)
+    moves = any(MOVE_TO in other.annotations.labels or REPLACES in other.annotations.labels for other in slot)
     decided = writer != "user" and service.meta.version.index < view.version
+    started = [other for other in slot if TaskState.STARTING <= other.status.state <= TaskState.RUNNING]
+    if len(started) == 2 and any(
+        is_stop_first(one) and predecessor_of(one) == two.id for one, two in permutations(started)
+    ):
+        raise InvariantError(f"a stop-first task of slot {task.slot} of {service.id} runs beside its predecessor")
     if decided and new and len(slot) == 2 and not moves and not ServiceContext(service, view, now).start_first:
         raise InvariantError(f"a second live task in slot {task.slot} of {service.id}, which is updated stop-first")

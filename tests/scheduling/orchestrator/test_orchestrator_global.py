@@ -118,11 +118,11 @@ def test_a_paused_update_is_not_carried_on_by_a_node() -> None:
     harness.availability("n3", Availability.PAUSE)
     change(harness, agent, "bad")
     harness.run(20)
-    assert (nodes(harness, agent), state(harness, agent)) == (["n2 v1", "n3 v1"], "PAUSED")
+    assert (nodes(harness, agent), state(harness, agent)) == (["n1 v1", "n2 v1", "n3 v1"], "PAUSED")
     harness.availability("n3", Availability.ACTIVE)
     harness.label("n2", color="blue")
     harness.run(20)
-    assert nodes(harness, agent) == ["n2 v1", "n3 v1"]
+    assert nodes(harness, agent) == ["n1 v1", "n2 v1", "n3 v1"]
 
 
 def test_a_node_event_does_not_disturb_an_update_in_progress() -> None:

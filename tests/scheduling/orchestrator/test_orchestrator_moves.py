@@ -352,7 +352,7 @@ def test_what_cannot_be_moved_is_refused_with_a_reason() -> None:
     harness.rejected = {"bad"}
     _with_image(harness, web, "bad")
     harness.move(first, "n2")
-    assert outcomes(harness)[-1] == ("move-cancelled", "the task is RUNNING, wanted SHUTDOWN")
+    assert outcomes(harness)[-1] == ("move-cancelled", "the service is being updated")
 
 
 def test_nothing_moves_while_its_service_is_updated_or_waits_for_it() -> None:

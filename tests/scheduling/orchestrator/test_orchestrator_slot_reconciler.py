@@ -181,13 +181,14 @@ def test_an_old_task_that_fails_beside_a_new_one_is_not_replaced() -> None:
     assert done(look(*slot, context=a_context(order=UpdateOrder.START_FIRST))) == ["a>SHUTDOWN"]
 
 
-def test_a_new_task_that_fails_beside_an_old_one_is_tried_again() -> None:
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_a_new_task_that_fails_beside_an_old_one_is_tried_again(order: UpdateOrder) -> None:
     slot = (a_task("a", image="v1"), a_task("b", TaskState.FAILED, born=5))
-    assert done(look(*slot, context=a_context(order=UpdateOrder.START_FIRST))) == ["b>SHUTDOWN", "+READY"]
+    assert done(look(*slot, context=a_context(order=order))) == ["b>SHUTDOWN", "+READY"]
 
 
-def test_a_new_task_that_fails_beside_an_old_one_replaces_it_if_stop_first() -> None:
-    slot = (a_task("a", image="v1"), a_task("b", TaskState.FAILED, born=5))
+def test_a_new_task_that_fails_beside_an_old_one_that_does_not_run_replaces_it_if_stop_first() -> None:
+    slot = (a_task("a", TaskState.STARTING, image="v1"), a_task("b", TaskState.FAILED, born=5))
     assert done(look(*slot)) == ["a>SHUTDOWN", "b>SHUTDOWN", "+READY"]
 
 
@@ -213,7 +214,7 @@ def test_a_job_has_no_rollback() -> None:
 
 
 @pytest.mark.parametrize(
-    ("order", "expected"), [(UpdateOrder.STOP_FIRST, ["a>SHUTDOWN", "+READY"]), (UpdateOrder.START_FIRST, ["+RUNNING"])]
+    ("order", "expected"), [(UpdateOrder.STOP_FIRST, ["+READY"]), (UpdateOrder.START_FIRST, ["+RUNNING"])]
 )
 def test_a_dirty_slot_is_renewed(order: UpdateOrder, expected: list[str]) -> None:
     assert done(replace_tasks(KEY, [a_task("a", image="v1")], a_context(order=order), random.Random(1))) == expected

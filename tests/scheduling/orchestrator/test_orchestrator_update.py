@@ -77,7 +77,69 @@ def trail(harness: OrchestratorHarness, web: ServiceId, seconds: float, step: fl
 def test_stop_first_replaces_one_slot_after_the_other() -> None:
     harness, web = with_service(3, update=UpdateConfig(parallelism=1))
     change(harness, web, "v2")
-    assert trail(harness, web, 3) == ["- v1 v1", "v2 - v1", "v2 v2 -", "v2 v2 v2"]
+    assert trail(harness, web, 3, 0.01) == [
+        "v1 v1 v1",
+        "- v1 v1",
+        "v2 v1 v1",
+        "v2 - v1",
+        "v2 v2 v1",
+        "v2 v2 -",
+        "v2 v2 v2",
+    ]
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+@pytest.mark.parametrize("action", [FailureAction.PAUSE, ROLLBACK, CONTINUE])
+def test_an_image_that_cannot_be_had_stops_no_task(order: UpdateOrder, action: FailureAction) -> None:
+    harness, web = with_service(2, update=UpdateConfig(parallelism=1, order=order, failure_action=action))
+    before = harness.running(web)
+    change(harness, web, "bad")
+    harness.run(60)
+    wanted = {FailureAction.PAUSE: "PAUSED", ROLLBACK: "ROLLBACK_COMPLETED", CONTINUE: "COMPLETED"}[action]
+    assert (harness.running(web), state(harness, web)) == (before, wanted)
+
+
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_the_old_task_runs_during_a_long_download_and_stops_before_the_new_one_starts(is_rollback: bool) -> None:
+    harness, web = with_service(1)
+    change(harness, web, "v2")
+    harness.run(20)
+    [old] = harness.running(web)
+    harness.prepare_time, harness.stop_time = Duration(90 * S), Duration(10 * S)
+    if is_rollback:
+        harness.roll_back(web)
+    else:
+        change(harness, web, "v1")
+    harness.run(45)
+    harness.become_leader()
+    harness.run(44)
+    assert harness.running(web) == [old]
+    harness.run(10)
+    assert images(harness, web) == "-"
+    harness.run(2)
+    assert images(harness, web) == "v1"
+
+
+@pytest.mark.parametrize(("order", "seen"), [(START_FIRST, ["v1"]), (UpdateOrder.STOP_FIRST, ["v1", "-", "v1"])])
+def test_a_drain_prepares_first_and_keeps_the_order(order: UpdateOrder, seen: list[str]) -> None:
+    harness, web = with_service(1, update=UpdateConfig(order=order))
+    [old] = harness.running(web)
+    harness.prepare_time = Duration(5 * S)
+    harness.drain(old.node_id)
+    assert trail(harness, web, 4.9) == ["v1"]
+    assert trail(harness, web, 2) == seen
+    assert [task.node_id != old.node_id for task in harness.running(web)] == [True]
+
+
+@pytest.mark.parametrize("order", UpdateOrder)
+def test_a_drain_empties_its_node_also_if_the_successor_is_rejected(order: UpdateOrder) -> None:
+    harness, web = with_service(1, update=UpdateConfig(order=order))
+    harness.prepare_time = Duration(5 * S)
+    harness.drain(harness.running(web)[0].node_id)
+    harness.run(1)
+    harness.end(harness.tasks(web)[-1], TaskState.REJECTED)
+    harness.run(1)
+    assert images(harness, web) == "-"
 
 
 def test_start_first_never_runs_fewer_tasks() -> None:
@@ -98,7 +160,7 @@ def test_parallelism_is_how_many_are_replaced_at_once() -> None:
 def test_parallelism_zero_is_all_at_once() -> None:
     harness, web = with_service(3, update=UpdateConfig(parallelism=0))
     change(harness, web, "v2")
-    assert trail(harness, web, 2) == ["- - -", "v2 v2 v2"]
+    assert trail(harness, web, 2) == ["v1 v1 v1", "- - -", "v2 v2 v2"]
 
 
 def test_the_delay_comes_after_each_slot() -> None:
@@ -159,9 +221,9 @@ def test_the_first_failure_pauses_the_update() -> None:
     [first] = [fields for fields in harness.records("update") if fields["state"] == "paused"]
     failed = first["message"].rpartition(" ")[2]
     assert first["message"] == f"update paused due to failure or early termination of task {failed}"
-    assert images(harness, web) == "- v1 v1"
+    assert images(harness, web) == "v1 v1 v1"
     harness.run(30)
-    assert images(harness, web) == "- v1 v1"
+    assert images(harness, web) == "v1 v1 v1"
 
 
 def test_a_paused_update_goes_on_when_the_user_updates_again() -> None:
@@ -196,7 +258,7 @@ def test_the_failure_action_continue_ignores_failures() -> None:
     harness, web = with_service(3, update=UpdateConfig(parallelism=1, failure_action=CONTINUE))
     change(harness, web, "bad")
     harness.run(20)
-    assert images(harness, web) == "- - -"
+    assert images(harness, web) == "v1 v1 v1"
     harness.rejected = set()
     harness.run(20)
     assert (images(harness, web), state(harness, web)) == ("bad bad bad", "COMPLETED")
@@ -207,7 +269,7 @@ def test_only_more_than_the_ratio_of_failures_stops_it() -> None:
         harness, web = with_service(4, update=UpdateConfig(parallelism=1, max_failure_ratio=ratio))
         harness.fails_after = {"v2": Duration(S)}
         change(harness, web, "v2")
-        harness.run(1.3)
+        harness.run(1.4)
         harness.fails_after = {}
         harness.run(40)
         assert state(harness, web) == expected
@@ -217,8 +279,9 @@ def test_a_failure_rolls_back_by_the_rules_for_rollbacks() -> None:
     update = UpdateConfig(parallelism=1, failure_action=ROLLBACK)
     rollback = UpdateConfig(parallelism=0, order=START_FIRST)
     harness, web = with_service(3, update=update, rollback=rollback)
-    old = harness.service(web)
-    change(harness, web, "bad")
+    old, before = harness.service(web), harness.running(web)
+    harness.fails_after = {"v2": Duration(S // 100)}
+    change(harness, web, "v2")
     harness.run(0.5)
     service = harness.service(web)
     assert service.spec == old.spec
@@ -229,12 +292,8 @@ def test_a_failure_rolls_back_by_the_rules_for_rollbacks() -> None:
     assert service.update_status.message.startswith("update rolled back due to failure or early termination of task ")
     harness.run(20)
     assert (images(harness, web), state(harness, web)) == ("v1 v1 v1", "ROLLBACK_COMPLETED")
-    # The two slots that the update had not reached are unchanged.
-    assert [len(list(group)) for group in _by_slot(harness.tasks(web))] == [3, 1, 1]
-
-
-def _by_slot(tasks: list[Task]) -> list[list[Task]]:
-    return [[task for task in tasks if task.slot == slot] for slot in sorted({task.slot for task in tasks})]
+    # The two slots in which the update had started no task are unchanged.
+    assert harness.running(web)[1:] == before[1:]
 
 
 def test_a_rollback_to_tasks_that_do_not_run_yet_waits_for_them() -> None:
@@ -287,7 +346,7 @@ def test_defect_09_a_failing_rollback_stays_paused_whatever_its_failure_action()
     assert present is not None
     assert present.state == UpdateState.ROLLBACK_PAUSED
     assert present.message.startswith("rollback paused due to failure or early termination of task ")
-    assert images(harness, web) == "- v2"
+    assert images(harness, web) == "v2 v2"
 
 
 def test_defect_10_a_task_that_can_never_be_placed_counts_as_failed_after_a_while() -> None:
@@ -466,7 +525,7 @@ def test_a_new_leader_counts_the_failures_that_the_store_still_shows() -> None:
     assert state(harness, web) == "UPDATING"
     harness.run(3)
     assert state(harness, web) == "PAUSED"
-    assert images(harness, web) == "- - v1 v1"
+    assert images(harness, web) == "v1 v1 v1 v1"
 
 
 def test_a_new_leader_continues_the_monitor_time() -> None:
@@ -497,7 +556,7 @@ def test_a_paused_update_stays_paused_under_a_new_leader() -> None:
     harness.run(10)
     harness.become_leader()
     harness.run(60)
-    assert (images(harness, web), state(harness, web)) == ("- v1 v1", "PAUSED")
+    assert (images(harness, web), state(harness, web)) == ("v1 v1 v1", "PAUSED")
 
 
 def test_a_service_removed_during_its_update_leaves_nothing() -> None:

@@ -1,4 +1,4 @@
-"""Which data binds a replica to its node, which nodes its next task notes, and when that task waits for its node."""
+"""Which data binds a replica to its node, what the cluster remembers, and when a task waits for its node."""
 
 from itertools import product
 
@@ -9,12 +9,13 @@ from swarmlab import api
 from swarmlab.api.mount_sources import find_written_sources
 from swarmlab.framework.store import EMPTY, apply
 from swarmlab.scheduling.facts.data_nodes import (
-    DATA_NODES,
+    RETURN_TO_DATA,
     find_binding_data,
-    find_data_nodes,
     find_lasting_data,
     read_shared_storage,
 )
+from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData
+from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, state_changes
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
@@ -60,7 +61,7 @@ DB = a_service("db", cpus=3, mounts=[ROWS])
 )
 def test_the_data_that_a_mount_leaves_on_its_node_and_that_it_writes(mount, lasting, written):
     spec = a_spec(mounts=[mount])
-    assert find_lasting_data(spec, ["/mnt/shared"]) == {lasting} - {""}
+    assert find_lasting_data(spec, ["/mnt/shared"]).keys() == {lasting} - {""}
     assert find_written_sources(spec) == {written} - {""}
 
 
@@ -77,100 +78,120 @@ def test_the_data_that_a_mount_leaves_on_its_node_and_that_it_writes(mount, last
 def test_labels_and_the_setting_say_which_data_binds(fields, setting, data):
     service = a_service("db", mounts=map(a_volume, ("rows", "logs", "keys")), **fields)
     changes = state_changes(EMPTY, lambda _: RebalancerState(settings=RebalancerSettings(shared=setting)))
-    assert find_binding_data(service.spec, read_shared_storage(apply(EMPTY, changes.groups, START, 1).snapshot)) == data
+    assert (
+        find_binding_data(service.spec, read_shared_storage(apply(EMPTY, changes.groups, START, 1).snapshot)).keys()
+        == data
+    )
 
 
-def earlier(node, state=S.RUNNING, noted="", *, is_old=False, is_live=False, mount=ROWS):
-    """Return a task of the slot. `noted` has a letter for each node of its label; `is_old`: it has an earlier spec."""
+def earlier(node, state=S.RUNNING, noted="", *, is_live=False, mount=ROWS, **labels):
+    """Return a task of the slot. `noted` has a letter for each node of the label that swarmlab 0.6.0 wrote."""
     return a_task(
         "t",
         DB,
         node=node,
         state=state,
         desired=S.RUNNING if is_live else S.SHUTDOWN,
-        spec=a_spec(cpus=1 if is_old else 3, mounts=[mount]),
-        annotations=api.Annotations(labels={DATA_NODES: ",".join(noted)}),
+        spec=a_spec(mounts=[mount]),
+        annotations=api.Annotations(labels={"swarmlab.data-nodes": ",".join(noted), **labels}),
     )
 
 
+def by_age(slot):
+    return [replace(task, meta=api.Meta(created_at=10 * age)) for age, task in enumerate(slot, 1)]
+
+
 @pytest.mark.parametrize(
-    ("slot", "is_rollback", "nodes"),
+    ("slot", "nodes"),
     [
-        ([], False, ""),
-        ([earlier("a")], False, "a"),
-        ([earlier("a"), earlier("b")], False, "b"),
-        ([earlier("a", is_live=True), earlier("b")], False, "a"),
-        ([earlier("a", is_live=True), earlier("b", is_live=True)], False, "b"),
-        ([earlier("a"), earlier("b", mount=a_volume("other"))], False, "a"),
-        ([earlier("a"), earlier("b", S.PREPARING)], False, "a"),
-        ([earlier("b", S.STARTING, "a")], False, "ba"),
-        ([earlier("b", S.FAILED, "ab")], False, "ba"),
-        ([earlier("b", S.REJECTED, "a")], False, "a"),
-        ([earlier("", S.SHUTDOWN, "a")], False, "a"),
-        ([earlier("f", noted="edcba")], False, "fedcb"),
-        # An update of a running task ends the list; one of a task that has failed does not.
-        ([earlier("b", noted="a", is_old=True)], False, "b"),
-        ([earlier("b", S.FAILED, "a", is_old=True)], False, "ba"),
-        ([earlier("c", noted="ba", is_old=True)], True, "acb"),
-        ([earlier("c", noted="ba")], True, "cba"),
-        # The constraints refuse the nodes x and y.
-        ([earlier("x", noted="yba", is_old=True)], False, "b"),
-        ([earlier("x", noted="y", is_old=True)], False, "x"),
-        ([earlier("x", noted="a")], False, "xa"),
-        ([earlier("", S.PENDING, "ba", is_old=True)], False, "ba"),
+        ([], ""),
+        ([earlier("a")], "a"),
+        ([earlier("a"), earlier("b", S.STARTING)], "ba"),
+        ([earlier("a"), earlier("b", mount=a_volume("other"))], "a"),
+        *(([earlier("a"), earlier("b", state)], "a") for state in (S.PREPARING, S.READY, S.REJECTED, S.SHUTDOWN)),
+        ([earlier("a"), earlier("b", S.FAILED, **{MOVE_FROM: "t"})], "a"),
+        ([earlier("a"), earlier("b", **{MOVE_FROM: "t"})], "b"),
+        ([earlier("b", S.FAILED, "ab")], "ba"),
+        ([earlier("", S.PENDING, "ba")], "ba"),
+        ([earlier("f", noted="edcba")], "fedcb"),
     ],
 )
-def test_the_nodes_that_the_next_task_notes(slot, is_rollback, nodes):
-    state = api.UpdateState.ROLLBACK_STARTED if is_rollback else api.UpdateState.UPDATING
-    service = replace(DB, update_status=api.UpdateStatus(state=state))
-    assert find_data_nodes(service, slot, (), lambda node: node in "abcdef") == tuple(nodes)
+def test_the_nodes_that_the_tasks_of_a_slot_show(slot, nodes):
+    record = ReplicaData("db", 1).with_tasks(by_age(slot))
+    assert record.nodes.get("rows", ()) == tuple(nodes)
+    assert record.with_tasks(by_age(slot)[:1]) == record, "a task that a lost node has left behind changes nothing"
 
 
-def returning(service=DB, nodes="home,other"):
-    return a_task("new", service, annotations=api.Annotations(labels={DATA_NODES: nodes}))
+def test_a_choice_overrules_the_tasks_so_far_and_a_task_that_runs_on_takes_back_what_was_given_up():
+    slot = by_age([earlier("a"), earlier("b", is_live=True)])
+    record = ReplicaData("db", 1).with_tasks(slot)
+    assert record.with_choice(["rows"], "a", slot).with_tasks(slot).nodes == {"rows": ("a",)}
+    assert record.with_choice(["rows"], GIVEN_UP, slot).with_tasks(slot).nodes == {"rows": ("b",)}
+
+
+def returning(service=DB):
+    """Return a pending task, and what the cluster remembers of its data."""
+    record = ReplicaData("db", 1, dict.fromkeys(find_lasting_data(service.spec.task), ("home", "other")), START + 1)
+    stored = api.Resource(id="data", annotations=api.Annotations("db.1"), kind=DATA_KIND, payload=record.to_payload())
+    return DATA_EXTENSION, stored, a_task("new", service)
 
 
 def find_result(harness):
     """Return the node of the new task, or "waits"; and the node that an event names as left behind."""
     left = [record.fields["node"] for record in harness.records if record.name == "data-left-behind"]
     task = harness.task("new")
-    return task.node_id or ("waits" if "which has its local data" in task.status.err else "pending"), left
+    return task.node_id or ("waits" if task.status.err.startswith("it waits for its") else "pending"), left
 
 
 @pytest.mark.parametrize("state", api.NodeState)
-def test_a_replica_waits_exactly_if_time_alone_brings_its_node_back(state):
+@pytest.mark.parametrize(
+    ("mount", "label", "leaves"),
+    [
+        (ROWS, "", "never"),
+        (ROWS, "0s", "unless time helps"),
+        (api.Mount(source="/srv/rows"), "", "if the node is away"),
+        (api.Mount(source="/srv/rows"), "true", "never"),
+        (a_volume("rows", o="bind", device="/srv/rows"), "", "if the node is away"),
+    ],
+)
+def test_when_a_replica_leaves_its_data(state, mount, label, leaves):
     """Another task may hold the room on that node, and may be stopping."""
-    host = a_host()
+    host, labels = a_host(), {RETURN_TO_DATA: label} if label else {}
     for availability, holder, is_allowed in product(api.Availability, (None, S.RUNNING, S.SHUTDOWN), (True, False)):
-        service = a_service("db", cpus=3, mounts=[ROWS], constraints=[] if is_allowed else ["node.id!=home"])
+        constraints = [] if is_allowed else ["node.id!=home"]
+        service = a_service("db", cpus=3, mounts=[mount], constraints=constraints, labels=labels)
         nodes = [a_node("another"), a_node("home", state=state, availability=availability)]
         held = [a_task("old", node="home", state=S.RUNNING, desired=holder, cpus=3)] if holder else []
-        harness = SchedulerHarness([*nodes, service, *held, returning(service)], host=host)
-        is_lost = state is api.NodeState.DOWN or availability is not api.Availability.ACTIVE
-        if is_lost or holder is S.RUNNING or not is_allowed:
+        harness = SchedulerHarness([*nodes, service, *held, *returning(service)], host=host)
+        is_away = state is api.NodeState.DOWN or availability is api.Availability.DRAIN
+        is_refused = is_away or availability is api.Availability.PAUSE or holder is S.RUNNING or not is_allowed
+        if {"never": False, "if the node is away": is_away, "unless time helps": is_refused}[leaves]:
             wanted = "another", ["home"]
         else:
-            wanted = "home" if state is api.NodeState.READY and holder is None else "waits", []
+            wanted = "home" if state is api.NodeState.READY and holder is None and not is_refused else "waits", []
         assert find_result(harness) == wanted, (availability, holder, is_allowed)
 
 
-@pytest.mark.parametrize(("state", "node"), [(api.NodeState.READY, "home"), (api.NodeState.DOWN, "another")])
-def test_the_wait_ends_when_the_node_returns_or_is_down(state, node):
-    harness = SchedulerHarness([a_node("another"), a_node("home", state=api.NodeState.DISCONNECTED), DB, returning()])
-    harness.change(api.Node, "home", status=api.NodeStatus(state=state))
-    assert harness.task("new").node_id == node
+def test_the_wait_ends_when_the_node_returns():
+    harness = SchedulerHarness([a_node("another"), a_node("home", state=api.NodeState.DOWN), DB, *returning()])
+    assert harness.task("new").status.err == "it waits for its volume rows on host-home, which is down"
+    harness.change(api.Node, "home", status=api.NodeStatus(state=api.NodeState.READY))
+    assert harness.task("new").node_id == "home"
+
+
+def test_a_limited_wait_ends_by_itself():
+    service = a_service("db", mounts=[ROWS], labels={RETURN_TO_DATA: "10m"})
+    harness = SchedulerHarness(
+        [a_node("another"), a_node("home", state=api.NodeState.DOWN), service, *returning(service)]
+    )
+    harness.events.run_until(START + 9 * api.MINUTE)
+    assert harness.task("new").status.err.endswith("which is down, for at most 10m")
+    harness.events.run_until(START + 11 * api.MINUTE)
+    assert find_result(harness) == ("another", ["home"])
 
 
 def test_a_replica_whose_node_is_gone_starts_elsewhere():
-    assert find_result(SchedulerHarness([a_node("other"), DB, returning()])) == ("other", ["home"])
-
-
-@pytest.mark.parametrize(("desired", "result"), [(S.SHUTDOWN, "waits"), (S.RUNNING, "another")])
-def test_a_filter_may_change_its_result_only_while_a_task_stops(desired, result):
-    old = a_task("old", node="home", state=S.RUNNING, desired=desired)
-    host = a_host(filter=lambda node: node != "home")
-    harness = SchedulerHarness([a_node("another"), a_node("home"), DB, old, returning()], host=host)
-    assert find_result(harness)[0] == result
+    assert find_result(SchedulerHarness([a_node("other"), DB, *returning()])) == ("other", ["home"])
 
 
 @pytest.mark.parametrize(("size", "quarter"), [("cpus", 1), ("memory", 2**30)])
@@ -179,5 +200,5 @@ def test_an_older_task_does_not_take_the_room_of_one_that_returns(size, quarter,
     service = a_service("db", mounts=[ROWS], **{size: 3 * quarter})
     half = {size: 2 * quarter}
     old = [a_task("old", node="home", state=S.RUNNING, desired=S.SHUTDOWN, **half)] * is_stopping
-    harness = SchedulerHarness([a_node("home"), service, *old, a_task("a", **half), returning(service)])
+    harness = SchedulerHarness([a_node("home"), service, *old, a_task("a", **half), *returning(service)])
     assert (harness.task("a").node_id, find_result(harness)[0]) == ("", "waits" if is_stopping else "home")

@@ -20,11 +20,11 @@ from swarmlab.control_plane.manager.controlapi.lookup import (
     require_free_name,
 )
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import AFFINITY_LABEL, affinity_terms, parse_switch
+from swarmlab.plugin import AFFINITY_LABEL, affinity_terms
 from swarmlab.plugin.run_times import parse_run_time
 from swarmlab.scheduling.allocator import PREDEFINED, find_network, is_ingress
 from swarmlab.scheduling.facts.constraint import Constraints
-from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA
+from swarmlab.scheduling.facts.data_nodes import parse_return
 from swarmlab.scheduling.facts.job_labels import parse_priority
 
 #: Most tasks that one service may ask for: so many for each node, and at least `MOST_TASKS` for nodes that join later.
@@ -143,8 +143,7 @@ def find_invalid_labels(labels: Mapping[str, str]) -> dict[str, str]:
 def _check_labels(labels: Mapping[str, str]) -> None:
     parse_run_time(labels)
     parse_priority(labels)
-    if isinstance(switch := parse_switch(labels.get(RETURN_TO_DATA, "")), str):
-        raise api.InvalidSpec(f"label {RETURN_TO_DATA}: {switch!r}, wanted: true or false")
+    parse_return(labels)
     for name, term in affinity_terms(labels).items():
         for choice in (term, *term.otherwise):
             try:

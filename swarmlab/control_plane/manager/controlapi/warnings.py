@@ -3,6 +3,7 @@
 import difflib
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from pathlib import PurePosixPath
 
 from msgspec.structs import replace
@@ -32,15 +33,24 @@ from swarmlab.scheduling.facts.constraint import (
     canonical_key,
     node_attribute,
 )
-from swarmlab.scheduling.facts.data_nodes import find_binding_data, read_shared_storage
+from swarmlab.scheduling.facts.data_nodes import (
+    describe_unready,
+    find_binding_data,
+    find_longest_wait,
+    read_shared_storage,
+)
 from swarmlab.scheduling.facts.mounts import find_engine_socket
-from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
+from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.task_states import is_live, may_be_running
+from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units, reservations
 from swarmlab.settings import SERVICE_SETTINGS
 
 #: Directory of secrets in containers.
 _SECRETS = PurePosixPath("/run/secrets")
 #: The Docker API of a node process with the default state directory.
 _DOCKER_SOCKET = "/var/lib/swarmlab/docker.sock"
+#: Most replicas of one service whose wait for their data is named.
+_MOST_WAITS = 5
 #: Values of a setting that change nothing. Docker clients send them, too.
 _EMPTY: Sequence[object] = (0, -1, "", (), {}, None, api.Privileges())
 
@@ -104,10 +114,45 @@ def _data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     if api.update_config(spec).order == api.UpdateOrder.START_FIRST and (
         data := find_binding_data(spec, read_shared_storage(view))
     ):
-        yield (
-            f"with the order start-first, two tasks write to {min(data)} at once, or the new one starts without it "
-            "on another node; a database needs stop-first"
-        )
+        yield f"with the order start-first, two tasks write to {min(data)} at once; a database needs stop-first"
+    service = view.by_name(api.Service, spec.annotations.name) or api.Service(spec=spec)
+    bound = ServiceData(view, service, spec)
+    if not bound.sources or spec.replicated is None:
+        return
+    slots = sorted({task.slot for task in view.tasks_of(service.id) if is_live(task)})
+    slots += sorted(set(range(1, spec.replicated.replicas + 1)).difference(slots))
+    waits = (_find_wait(view, service, spec, bound, slot) for slot in slots[: spec.replicated.replicas])
+    yield from islice(filter(None, waits), _MOST_WAITS)
+
+
+def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, bound: ServiceData, slot: int) -> str:
+    """Return why a new task of the slot would wait for the node with its data; empty if it would not."""
+    home, name = bound.find_home(slot), spec.annotations.name
+    node = view.node(home.node) if home is not None else None
+    if home is None or node is None or find_longest_wait(spec, home, node) == 0:
+        return ""
+    if unready := describe_unready(node):
+        why = f"is {unready}"
+    elif not bound.meets_constraints(node):
+        why = "does not meet the constraints"
+    elif not _has_room(view, node, (service.id, slot), reservations(spec.task)):
+        why = "has too little room"
+    else:
+        return ""
+    return (
+        f"a new task of {name}.{slot} waits for its {home.text} on {api.node_name(node)}, which {why}; "
+        f"'swarmlab service update --data-node {slot}=NODE {name}' names another node"
+    )
+
+
+def _has_room(view: Snapshot, node: api.Node, slot: tuple[api.ServiceId, int], wanted: api.Resources) -> bool:
+    """Return whether the node has the CPUs and the memory, beside the tasks of other slots."""
+    total = (node.description.resources if node.description is not None else None) or api.Resources()
+    tasks = (task for task in view.tasks_on(node.id) if is_live(task) and may_be_running(view, task))
+    taken = [reservations(task.spec) for task in tasks if (task.service_id, task.slot) != slot]
+    cpus, memory = sum(each.nano_cpus for each in taken), sum(each.memory_bytes for each in taken)
+    lacks_cpus = wanted.nano_cpus > max(total.nano_cpus - cpus, 0)
+    return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:

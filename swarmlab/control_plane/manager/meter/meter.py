@@ -1,7 +1,7 @@
 """Manager meter: the component that collects the metrics of a manager, and counts the objects in its store."""
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
@@ -14,9 +14,12 @@ from swarmlab.framework.metrics.catalogue import HOOKS
 from swarmlab.framework.metrics.registry import Distribution, Labels, MetricRegistry, MetricsSnapshot
 from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import Host
+from swarmlab.scheduling.facts.data_nodes import waits_for_data
+from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.data_return import DATA
 
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _COMPLETE = api.TaskState.COMPLETE
@@ -170,6 +173,18 @@ def _by_state(states: Counter[api.TaskState] | Counter[api.NodeState]) -> dict[t
     return {(state.name.lower(),): count for state, count in sorted(states.items()) if count}
 
 
+def _count_data_waits(view: Snapshot, pending: Iterable[api.Task]) -> dict[Labels, float]:
+    """Return {(service, volume or folder, host name): replicas that wait}. The name is empty for data given up."""
+    found: dict[Labels, float] = {}
+    for task in filter(waits_for_data, pending):
+        service = view.service(task.service_id)
+        if service is not None and (home := ServiceData(view, service, service.spec).find_home(task.slot)):
+            node = view.node(home.node)
+            labels = api.name_of(service), home.source, api.node_name(node) if node is not None else ""
+            found[labels] = found.get(labels, 0) + 1
+    return found
+
+
 #: Limits: slots whose former nodes are stored, and plans whose triggers are.
 SLOTS, PLANS = 10_000, 100
 _HOOKS = {f"swarmlab_{hook}": hook for hook in HOOKS} | {hook: hook for hook in HOOKS}
@@ -304,6 +319,8 @@ class ManagerMeter:
             self._store_counters.write_gauges()
             pending = self._scheduler.count_pending()
             self.registry.set_gauges("swarmlab_scheduler_pending_tasks", {(code,): n for code, n in pending.items()})
+            waits = _count_data_waits(self._view, self._scheduler.pending_tasks) if pending[DATA] else {}
+            self.registry.set_gauges("swarmlab_service_replicas_awaiting_data", waits)
             loads = NodeLoads(self._scheduler.columns)
             loads.write_gauges(self.registry)
             names = {key: service.name for key, service in self._store_counters.services.items()}

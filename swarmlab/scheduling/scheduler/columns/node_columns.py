@@ -17,7 +17,7 @@ from swarmlab.plugin import FAILURES
 from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
 from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
 from swarmlab.scheduling.facts.task_states import SlotKey, tasks_at
-from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
     Held,
@@ -329,7 +329,7 @@ class NodeColumns:
                 self._shared_slots.update(map(_slot_key, tasks))
 
     def replaced_tasks(self, view: Snapshot) -> tuple[tuple[api.Task, api.TaskId], ...]:
-        """Return the tasks on nodes that a newer task of their slot replaces, in a start-first update or a move.
+        """Return the tasks on nodes that a newer task of their slot replaces, in an update, a drain or a move.
 
         Each comes with the id of the newer one. It holds its resources until that one runs.
 
@@ -599,7 +599,7 @@ def _is_live(task: api.Task) -> bool:
 
 def _replaces(new: api.Task, old: api.Task) -> bool:
     """Return whether a task was created to replace an older one of its slot."""
-    return new.spec_version != old.spec_version or new.annotations.labels.get(MOVE_FROM) == old.id
+    return new.spec_version != old.spec_version or predecessor_of(new) == old.id
 
 
 def _has_same_load(old: api.Task, new: api.Task) -> bool:

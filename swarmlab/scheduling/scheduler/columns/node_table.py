@@ -32,7 +32,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
-from swarmlab.scheduling.scheduler.columns.demand import held_units, reservations, to_group
+from swarmlab.scheduling.scheduler.columns.demand import held_units, host_ports, reservations, to_group
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
@@ -598,6 +598,20 @@ class BranchNodeTable(NodeTable):
         table.least_cpu, table.least_memory = self.least_cpu, self.least_memory
         table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
         table._devices, table.last_change, table.unreserved = self._devices, last, read_only(unreserved)
+        return table
+
+    def with_room(self, task: api.Task, node: int, sign: int) -> "BranchNodeTable":
+        """Return the branch in which the CPUs, the memory and the ports of a task are free (1), or used again (-1)."""
+        nodes, counts, wanted = np.array([node], np.int64), np.array([-sign], np.int64), reservations(task.spec)
+        cpu_free, least_cpu = _take(self.cpu_free, nodes, counts, wanted.nano_cpus, self.least_cpu)
+        memory_free, least_memory = _take(self.memory_free, nodes, counts, wanted.memory_bytes, self.least_memory)
+        ports = self._ports
+        for port in host_ports(task.endpoint):
+            ports = ports.with_changes({port: ((nodes, counts), *ports.get(port, ()))})
+        table = BranchNodeTable(self.base, cpu_free, memory_free, self.tasks, self._generic, self._services, ports)
+        table.least_cpu, table.least_memory = least_cpu, least_memory
+        table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
+        table._devices, table.last_change, table.unreserved = self._devices, self.last_change, self.unreserved
         return table
 
     def with_replaced(self, group: Group, node: int) -> "BranchNodeTable":

@@ -10,13 +10,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.plugin import Group, Ints, Proof, Refusals
-from swarmlab.scheduling.facts.data_nodes import DATA_NODES
+from swarmlab.scheduling.facts.data_nodes import describe_ways_out, waits_for_data
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, QUEUED, STOPPED
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
-from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO
+from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.data_return import DATA
 from swarmlab.scheduling.scheduler.decision_history import (
     DecisionRecord,
     NodeEvaluation,
@@ -224,7 +225,16 @@ def _explain_pending(
         return _to_explanation(task, "pending", f"waits for the allocator{why}; the scheduler comes after it")
     if task.service_id and service is None:
         return _to_explanation(task, "pending", "its service was removed, so it needs no node")
+    if waits_for_data(task):
+        return replace(
+            _to_explanation(task, "forbidden", task.status.err),
+            shortages=(api.Shortage(DATA, task.status.err, 0),),
+            suggestions=describe_ways_out(task.service_annotations.name, task.slot),
+        )
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
+    old = view.snapshot.task(api.TaskId(task.annotations.labels.get(REPLACES, "")))
+    if old is not None and occupies_node(old) and is_stop_first(task):
+        view = view.with_room_of([old], 1)
     refused = view.refusals(group)
     preassigned = task.node_id or api.NodeId(task.annotations.labels.get(MOVE_TO, ""))
     places: Ints = np.arange(len(view.nodes), dtype=np.int64)
@@ -309,7 +319,7 @@ def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecor
     details = f": {_describe_node(own)}" if own is not None else ""
     if reason is not None and MOVE_TO in task.annotations.labels:
         summary = f"moved to {where}: {reason}"
-    elif not record.strategy and DATA_NODES in task.annotations.labels:
+    elif not record.strategy and record.group.startswith(f"{DATA}:"):
         summary = f"on {where}, which has its local data"
     elif not record.strategy:
         summary = f"on {where}, the node that it was created for"

@@ -1,0 +1,165 @@
+"""The local data of replicas on the command line: the operator's choice of a node, and warnings of node commands."""
+
+import argparse
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.cli.connection.client import Client, find_node
+from swarmlab.cli.output.formats import print_line
+from swarmlab.formats.notation.errors import UsageError
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.data_nodes import (
+    RETURN_TO_DATA,
+    DataHome,
+    describe_ways_out,
+    find_binding_data,
+    find_longest_wait,
+    to_shared_storage,
+    waits_for_data,
+)
+from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData, to_replica_data
+from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.moves import REBALANCER_STATE
+
+
+class BoundReplica(NamedTuple):
+    """A replica that returns to the node with its data."""
+
+    service: api.Service
+    record: ReplicaData
+    home: DataHome
+
+
+def _find_shared(resources: Iterable[api.Resource]) -> tuple[str, ...]:
+    return to_shared_storage(next((each for each in resources if each.id == REBALANCER_STATE), None))
+
+
+def list_bound_replicas(services: Iterable[api.Service], resources: Sequence[api.Resource]) -> Iterator[BoundReplica]:
+    """Yield the replicas of these services whose data the cluster remembers, by name."""
+    by_name, shared = {api.name_of(service).lower(): service for service in services}, _find_shared(resources)
+    for record in sorted(filter(None, map(to_replica_data, resources)), key=lambda each: (each.service, each.slot)):
+        service = by_name.get(record.service.lower())
+        if service is not None and (home := record.find_home(find_binding_data(service.spec, shared))):
+            yield BoundReplica(service, record, home)
+
+
+async def _list_on_node(client: Client, node: api.Node) -> list[BoundReplica]:
+    resources = await client.list_resources()
+    if not any(each.kind == DATA_KIND for each in resources):
+        return []
+    return [each for each in list_bound_replicas(await client.list_services(), resources) if each.home.node == node.id]
+
+
+async def warn_of_waits(client: Client, node: api.Node, changed: api.Node) -> frozenset[api.ServiceId]:
+    """Name the replicas that will wait because the node becomes `changed`. Return the services that lose a task."""
+    bound = await _list_on_node(client, node)
+    tasks = await client.list_tasks(api.Filters(node_ids=(node.id,))) if bound else ()
+    running = {(task.service_id, task.slot) for task in tasks if task.desired_state <= api.TaskState.RUNNING}
+    is_away = changed.status.state is api.NodeState.DOWN or changed.spec.availability is api.Availability.DRAIN
+    is_paused = api.Availability.PAUSE is changed.spec.availability is not node.spec.availability
+    stopped = set()
+    for service, record, home in bound:
+        longest = find_longest_wait(service.spec, home, changed)
+        if (service.id, record.slot) not in running or longest == 0:
+            continue
+        placement = service.spec.task.placement or api.Placement()
+        wait = f"waits{f' up to {api.format_duration(longest)}' if longest else ''} for its {home.text} on"
+        if is_away or not Constraints.parse(placement.constraints).match(changed):
+            stopped.add(service.id)
+            way_out = describe_ways_out(record.service, record.slot)[0]
+            _warn(f"{record.name} stops, and {wait} {api.node_name(node)}; {way_out}")
+        elif is_paused:
+            _warn(f"if {record.name} ends or is updated, it {wait} {api.node_name(node)} until that is active")
+    return frozenset(stopped)
+
+
+async def warn_of_removal(client: Client, node: api.Node) -> None:
+    """Name the replicas whose data is given up with the node."""
+    for _, record, home in await _list_on_node(client, node):
+        _warn(
+            f"the {home.text} of {record.name} is on {api.node_name(node)}, and is given up with that node; "
+            f"if the machine joins again, 'swarmlab service update --data-node {record.slot}=NODE {record.service}' "
+            "returns to it"
+        )
+
+
+def _warn(text: str) -> None:
+    print_line(f"Warning: {text}", error=True)
+
+
+def _parse_slot(flag: str, text: str, service: api.Service) -> int:
+    """Return the number of `SLOT` or `SERVICE.SLOT`."""
+    number = text.removeprefix(f"{api.name_of(service)}.")
+    if not (number.isascii() and number.isdigit() and len(number) < 10 and int(number) > 0):
+        raise UsageError(f"{flag}: {text!r}, wanted: the number of a replica, such as 1 for {api.name_of(service)}.1")
+    return int(number)
+
+
+async def _read_choices(client: Client, options: argparse.Namespace, service: api.Service) -> dict[int, api.NodeId]:
+    choices = [(_parse_slot("--give-up-data", text, service), GIVEN_UP) for text in options.give_up_data]
+    for text in options.data_node:
+        slot, _, node = text.partition("=")
+        if not node:
+            raise UsageError(f"--data-node: {text!r}, wanted: SLOT=NODE, such as 1=worker2")
+        choices.append((_parse_slot("--data-node", slot, service), (await find_node(client, node)).id))
+    if len(dict(choices)) < len(choices):
+        raise UsageError("a replica is named twice, wanted: one --give-up-data or --data-node for each")
+    return dict(choices)
+
+
+async def choose_data_nodes(client: Client, options: argparse.Namespace, service: api.Service) -> None:
+    """Store the choices of --data-node and --give-up-data. If one is invalid, store none."""
+    name, choices = api.name_of(service), await _read_choices(client, options, service)
+    if (await client.status()).attached:
+        raise api.Unsupported("a Docker Swarm does not return replicas to their data; use a constraint there")
+    resources = await client.list_resources()
+    data = find_binding_data(service.spec, _find_shared(resources))
+    if not data:
+        raise api.Precondition(
+            f"service {name} returns to no data, wanted: a replicated service that writes to a volume or a folder "
+            f"which is not shared, without {RETURN_TO_DATA}=false"
+        )
+    tasks = sorted(await client.list_tasks(api.Filters(service_ids=(service.id,))), key=age_key)
+    stored = {each.annotations.name.lower(): each for each in resources if each.kind == DATA_KIND}
+    changes = []
+    for slot, node in choices.items():
+        empty, own = ReplicaData(name, slot), [task for task in tasks if task.slot == slot]
+        resource = stored.get(empty.name.lower())
+        if not own and resource is None and service.spec.replicated and 0 < service.spec.replicated.replicas < slot:
+            raise api.NotFound(f"service {name} has no replica {slot}; 'swarmlab service ps {name}' lists them")
+        if node == GIVEN_UP and not any(map(waits_for_data, own)):
+            raise api.Precondition(
+                f"{empty.name} does not wait for its data; --data-node {slot}=NODE starts it on another node"
+            )
+        record = (to_replica_data(resource) or empty).with_tasks(own)
+        changes.append((resource, record, record.with_choice(data, node, own)))
+    names = {node.id: api.node_name(node) for node in await client.list_nodes()}
+    others = [each for each in list_bound_replicas([service], resources) if each.record.slot not in choices]
+    for resource, before, after in changes:
+        await _store(client, resource, after)
+        home, node = before.find_home(data), choices[after.slot]
+        if home is not None and node != GIVEN_UP and node not in before.nodes[home.source]:
+            _warn(f"{after.name} starts without its data, unless you have copied its {home.text} to {names[node]}")
+        _warn_of_meeting(after, node, others, names)
+
+
+def _warn_of_meeting(
+    record: ReplicaData, node: api.NodeId, others: Collection[BoundReplica], names: dict[api.NodeId, str]
+) -> None:
+    for _, other, home in others:
+        if node in names and home.node == node and ".Task.Slot" not in home.source:
+            _warn(f"{record.name} and {other.name} both use the {home.text} on {names[node]}")
+
+
+async def _store(client: Client, resource: api.Resource | None, record: ReplicaData) -> None:
+    payload = replace(record, removed_at=None).to_payload()
+    if resource is not None:
+        await client.update_resource(resource.id, resource.meta.version.index, payload=payload)
+        return
+    with suppress(api.NameConflict):  # The first replica with data has created it.
+        await client.create_extension(DATA_EXTENSION.annotations, DATA_EXTENSION.description)
+    await client.create_resource(api.Annotations(record.name), DATA_KIND, payload)

@@ -1,0 +1,215 @@
+"""Where the local data of each replica lies.
+
+The store has one resource for each replica that has written to a volume or folder of its node. Its name is
+SERVICE.SLOT, so it outlives tasks and services. The `DataKeeper` writes it a moment after a task has started. So
+readers add what the tasks of the slot show since, and never depend on that moment.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property, lru_cache
+
+import msgspec
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.framework.store.snapshot import ObjectTable
+from swarmlab.plugin.move_rules import split_list
+from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.data_nodes import (
+    DataHome,
+    find_binding_data,
+    find_lasting_data,
+    read_shared_storage,
+    remembers_data,
+)
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.scheduling.moves import is_move
+
+#: Kind of the resources.
+DATA_KIND = "swarmlab.data"
+DATA_EXTENSION = api.Extension(
+    id=api.ExtensionId("swarmlabdata0000000000000"),
+    annotations=api.Annotations(DATA_KIND),
+    description="the nodes with the local data of each replica, as JSON",
+)
+#: Most nodes that are stored for one volume or folder of a replica, and most volumes and folders beside its present.
+MOST_NODES, MOST_SOURCES = 5, 16
+#: Stands for the node of data that was given up.
+GIVEN_UP = api.NodeId("")
+#: Label of a task of swarmlab 0.6.0: the last node of its slot, and then earlier ones.
+_EARLIER_LABEL = "swarmlab.data-nodes"
+#: States that show that a task has started. One that was shut down may only have been prepared.
+_STARTED = (api.TaskState.STARTING, api.TaskState.RUNNING, api.TaskState.COMPLETE, api.TaskState.FAILED)
+
+
+class ReplicaData(api.Value, frozen=True):
+    """The nodes with the data of one replica."""
+
+    service: str
+    slot: int
+    #: {volume or folder, the last used first: the node with its data, and then those with earlier copies}
+    nodes: Mapping[str, tuple[api.NodeId, ...]] = {}
+    #: Tasks that were created until then are included, or overruled by the operator.
+    since: api.Instant = api.Instant(0)
+    #: When its service was found to be removed; None while that exists.
+    removed_at: api.Instant | None = None
+
+    @property
+    def name(self) -> str:
+        """Name of its resource."""
+        return f"{self.service}.{self.slot}"
+
+    def find_home(self, data: Mapping[str, bool]) -> DataHome | None:
+        """Return where this result of `find_binding_data` lies; None if the replica has written none of it."""
+        homes = [DataHome(nodes[0], source, data[source]) for source, nodes in self.nodes.items() if source in data]
+        return max(homes, key=lambda home: home.is_certain, default=None)
+
+    def with_tasks(self, slot: Sequence[api.Task]) -> "ReplicaData":
+        """Return the record with what the tasks of its slot show. They are sorted by age."""
+        record = self if self.nodes else self._with_earlier_label(slot)
+        for task in slot:
+            if task.node_id and created_at(task) > record.since and _has_written(task):
+                sources = find_lasting_data(task.spec)
+                record = record._with_node(sources, (task.node_id,), created_at(task), keeps_copies=not is_move(task))
+        live = [task for task in slot if is_live(task)]
+        if len(live) == 1 and live[0].status.state is api.TaskState.RUNNING:
+            # The data was given up for an update, which was then rolled back.
+            sources_given_up = [name for name in find_lasting_data(live[0].spec) if record._is_given_up(name)]
+            record = record._with_node(sources_given_up, (live[0].node_id,), record.since, keeps_copies=False)
+        return record
+
+    def with_choice(self, data: Iterable[str], node: api.NodeId, slot: Iterable[api.Task]) -> "ReplicaData":
+        """Return the record after the operator has named the node of the data, or `GIVEN_UP`."""
+        since = max([self.since, *(created_at(task) for task in slot if task.node_id)])
+        return replace(self._with_node(data, (node,), since, keeps_copies=False), since=since)
+
+    def _is_given_up(self, source: str) -> bool:
+        return self.nodes.get(source) == (GIVEN_UP,)
+
+    def _with_earlier_label(self, slot: Sequence[api.Task]) -> "ReplicaData":
+        for task in reversed(slot):
+            if nodes := split_list(task.annotations.labels.get(_EARLIER_LABEL, "")):
+                before = api.Instant(created_at(task) - 1)
+                return self._with_node(find_lasting_data(task.spec), map(api.NodeId, nodes), before, keeps_copies=False)
+        return self
+
+    def _with_node(
+        self, sources: Iterable[str], first: Iterable[api.NodeId], since: api.Instant, *, keeps_copies: bool
+    ) -> "ReplicaData":
+        nodes, first = dict[str, tuple[api.NodeId, ...]](), tuple(first)
+        for source in sources:
+            copies = [node for node in self.nodes.get(source, ()) if keeps_copies and node != GIVEN_UP]
+            nodes[source] = tuple(dict.fromkeys((*first, *copies)))[:MOST_NODES]
+        others = [(source, earlier) for source, earlier in self.nodes.items() if source not in nodes]
+        nodes.update(others[:MOST_SOURCES])
+        return self if [*nodes.items()] == [*self.nodes.items()] else replace(self, nodes=nodes, since=since)
+
+    def to_payload(self) -> api.AnyValue:
+        """Return the payload of its resource."""
+        return api.AnyValue(DATA_KIND, msgspec.json.encode(self))
+
+
+def _has_written(task: api.Task) -> bool:
+    """Return whether the task has started. A move counts only once it has succeeded."""
+    return task.status.state is api.TaskState.RUNNING if is_move(task) else task.status.state in _STARTED
+
+
+def to_replica_data(resource: api.Resource | None) -> ReplicaData | None:
+    """Return the content of a resource; None if it has another kind, or a client has made it invalid."""
+    if resource is None or resource.kind != DATA_KIND or resource.payload is None:
+        return None
+    try:
+        record = msgspec.json.decode(resource.payload.value, type=ReplicaData)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None  # The keeper writes it again from the tasks.
+    is_valid = all(record.nodes.values()) and record.name.lower() == resource.annotations.name.lower()
+    return record if is_valid else None
+
+
+def load_replica_data(view: Snapshot, service: api.Service, slot: int) -> ReplicaData:
+    """Return the record of a replica, with what its tasks show."""
+    empty = ReplicaData(api.name_of(service), slot)
+    stored = to_replica_data(view.resource(DATA_KIND, empty.name)) or empty
+    return stored.with_tasks(tasks_at(view, SlotKey(service.id, slot)))
+
+
+@lru_cache(1)
+def _index_by_source(resources: ObjectTable[api.Resource]) -> Mapping[str, Sequence[ReplicaData]]:
+    found: dict[str, list[ReplicaData]] = {}
+    for record in filter(None, map(to_replica_data, resources.rows())):
+        for source in record.nodes:
+            found.setdefault(source, []).append(record)
+    return found
+
+
+class ServiceData:
+    """The local data of the replicas of one service, in one view. `spec`: the spec of the service, or a new one."""
+
+    def __init__(self, view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> None:
+        self._view, self._service, self._spec = view, service, spec
+        has_data = bool(find_lasting_data(spec.task)) and remembers_data(view, spec)
+        #: As from `find_binding_data`; empty if the replicas may run anywhere.
+        self.sources = find_binding_data(spec, read_shared_storage(view)) if has_data else {}
+
+    def find_home(self, slot: int) -> DataHome | None:
+        """Return where the data of the replica lies; None if it has none yet. The node may be gone."""
+        if not self.sources:
+            return None
+        return load_replica_data(self._view, self._service, slot).find_home(self.sources) or self._inherit(slot)
+
+    def is_misplaced(self, task: api.Task) -> bool:
+        """Return whether the operator has named another node for the data of the task, since it got its node."""
+        if not self.sources or not task.node_id:
+            return False
+        record = load_replica_data(self._view, self._service, task.slot)
+        home = record.find_home(self.sources)
+        if home is None or created_at(task) > record.since or home.source not in find_lasting_data(task.spec):
+            return False
+        return home.node != task.node_id and self._view.node(home.node) is not None
+
+    @cached_property
+    def common_volume(self) -> str:
+        """A local volume that has the same name for all replicas; empty if there is none."""
+        names = (name for name, is_certain in self.sources.items() if is_certain and ".Task.Slot" not in name)
+        return min(names, default="")
+
+    @cached_property
+    def has_rival_replicas(self) -> bool:
+        """Whether two replicas would use one volume, if they met on a node."""
+        replicas = self._spec.replicated.replicas if self._spec.replicated is not None else 0
+        return bool(self.common_volume) and (replicas > 1 or len(self.common_nodes) > 1)
+
+    @cached_property
+    def common_nodes(self) -> Mapping[int, api.NodeId]:
+        """{slot: the node with its data in `common_volume`}, also of slots that a scaling has removed."""
+        name = api.name_of(self._service).lower()
+        records = _index_by_source(self._view.table(api.Resource)).get(self.common_volume, ())
+        return {each.slot: each.nodes[self.common_volume][0] for each in records if each.service.lower() == name}
+
+    def _inherit(self, slot: int) -> DataHome | None:
+        """Return the volume of that name which a removed service has left, if the constraints allow its node."""
+        index = _index_by_source(self._view.table(api.Resource))
+        for source in (name for name, is_certain in self.sources.items() if is_certain and ".Service." not in name):
+            left: list[ReplicaData] = []
+            in_use: set[api.NodeId] = set()
+            for record in index.get(source, ()):
+                if self._view.by_name(api.Service, record.service) is not None:
+                    in_use.add(record.nodes[source][0])
+                elif record.slot == slot:
+                    left.append(record)
+            # One that the keeper has not marked yet was removed last.
+            left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
+            for record in left:
+                node = self._view.node(record.nodes[source][0])
+                if node is not None and node.id not in in_use and self.meets_constraints(node):
+                    return DataHome(node.id, source, is_certain=True)
+        return None
+
+    def meets_constraints(self, node: api.Node) -> bool:
+        """Return whether the node meets the constraints of the spec."""
+        placement = self._spec.task.placement
+        try:
+            return Constraints.parse(placement.constraints if placement is not None else ()).match(node)
+        except api.InvalidSpec:
+            return True  # Such constraints exclude no node.

@@ -1,0 +1,136 @@
+"""Component that stores where the local data of each replica lies."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from hashlib import blake2s
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.component import RETRY_TIMER, Effect, Event, ProposalItem, ProposalQueue, Proposed, TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
+from swarmlab.scheduling.facts.data_nodes import find_lasting_data, remembers_data
+from swarmlab.scheduling.facts.replica_data import (
+    DATA_EXTENSION,
+    DATA_KIND,
+    ReplicaData,
+    load_replica_data,
+    to_replica_data,
+)
+from swarmlab.scheduling.facts.task_states import SlotKey
+
+#: Most replicas of removed services whose data is remembered. Those that were removed first are dropped.
+MOST_REMOVED = 1_000
+
+
+class DataKeeper:
+    """Keeps a `ReplicaData` in the store for each replica with local data. Lives for one leader term.
+
+    It reads all tasks at the start of a term, so it also fills a cluster that an earlier version has run.
+    """
+
+    name = "data"
+
+    def __init__(self) -> None:
+        self._proposals: ProposalQueue[SlotKey | None] = ProposalQueue()
+        self._reset(EMPTY)
+
+    def _reset(self, view: Snapshot) -> None:
+        self._view = view
+        self._proposals.reset()
+        #: Services whose tasks have or had local data.
+        self._services: set[api.ServiceId] = set()
+        #: {slot to check: its service}. That is kept, since it may be removed before the check.
+        self._slots: dict[SlotKey, api.Service] = {}
+        #: Such a service was created or removed.
+        self._has_other_services = bool(view.count(api.Resource))
+        for service in view.services():
+            self._add_service(service)
+
+    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        effects: list[Effect] = []
+        match event:
+            case Committed(view=view, changes=changes):
+                self._view = view
+                self._on_change(changes)
+            case BecameLeader(view=view):
+                self._reset(view)
+            case Proposed():
+                settled = self._proposals.on_proposal_result(event, now)
+                effects += settled.effects
+                for key in settled.again:
+                    self._has_other_services |= key is None
+                    self._mark(key)
+            case TimerFired(name=name) if name == RETRY_TIMER:
+                self._proposals.resume()
+            case _:
+                return ()
+        if self._proposals.is_busy or not (self._slots or self._has_other_services):
+            return effects
+        items = self._store_slots() or [*self._store_removals(now)]
+        return effects + self._proposals.propose(items) if items else effects
+
+    def _on_change(self, changes: Iterable[api.Change]) -> None:
+        services = self._services
+        for change in changes:
+            obj = change.object
+            if type(obj) is api.Task:
+                if services and obj.service_id in services and obj.node_id:
+                    self._mark(SlotKey(obj.service_id, obj.slot))
+            elif type(obj) is api.Service:
+                if change.kind is api.ChangeKind.REMOVED:
+                    self._has_other_services |= obj.id in services
+                    services.discard(obj.id)
+                elif obj.id not in services:
+                    self._add_service(obj)
+
+    def _add_service(self, service: api.Service) -> None:
+        specs = filter(None, (service.spec, service.previous_spec))
+        if any(find_lasting_data(spec.task) for spec in specs) and remembers_data(self._view, service.spec):
+            self._services.add(service.id)
+            self._has_other_services = True
+            for task in self._view.tasks_of(service.id):
+                self._slots[SlotKey(service.id, task.slot)] = service
+
+    def _mark(self, key: SlotKey | None) -> None:
+        if key is not None and (service := self._view.service(key.service)) is not None:
+            self._slots[key] = service
+
+    def _store_slots(self) -> list[ProposalItem[SlotKey | None]]:
+        slots, self._slots = self._slots, {}
+        items: list[ProposalItem[SlotKey | None]] = []
+        for key in sorted(slots):
+            record = load_replica_data(self._view, slots[key], key.number)
+            stored = self._view.resource(DATA_KIND, record.name)
+            if record.nodes and record != to_replica_data(stored):
+                items.append(ProposalItem(key, (_to_action(record, stored),)))
+        if items and self._view.by_name(api.Extension, DATA_KIND) is None:
+            items.insert(0, ProposalItem(None, (api.Create(DATA_EXTENSION),)))
+        return items
+
+    def _store_removals(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
+        """Mark the records of removed services, and delete those beyond `MOST_REMOVED`."""
+        if not self._has_other_services:
+            return
+        self._has_other_services = False
+        removed: list[tuple[ReplicaData, api.Resource]] = []
+        for stored in self._view.all(api.Resource):
+            if (record := to_replica_data(stored)) is None:
+                continue
+            if self._view.by_name(api.Service, record.service) is None:
+                removed.append((record, stored))
+            elif record.removed_at is not None:
+                yield ProposalItem(None, (_to_action(replace(record, removed_at=None), stored),))
+        removed.sort(key=lambda pair: (-(pair[0].removed_at or now), pair[0].slot))
+        for record, stored in removed[:MOST_REMOVED]:
+            if record.removed_at is None:
+                yield ProposalItem(None, (_to_action(replace(record, removed_at=now), stored),))
+        for _, stored in removed[MOST_REMOVED:]:
+            yield ProposalItem(None, (api.Delete(api.Resource, stored.id),))
+
+
+def _to_action(record: ReplicaData, stored: api.Resource | None) -> api.Action:
+    if stored is not None:
+        return api.Update(replace(stored, payload=record.to_payload()))
+    key = api.ResourceId(blake2s(record.name.lower().encode()).hexdigest()[: len(DATA_EXTENSION.id)])
+    name = api.Annotations(record.name)
+    return api.Create(api.Resource(id=key, annotations=name, kind=DATA_KIND, payload=record.to_payload()))

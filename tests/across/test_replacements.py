@@ -1,0 +1,92 @@
+"""An update prepares the successor while the old task runs, also if it needs that task's place, and keeps the place."""
+
+import pytest
+
+from swarmlab import api
+
+HOST_PORT = "--publish mode=host,published=80,target=80"
+#: Ways to allow one replica on each node.
+ONE_EACH = ["--replicas-max-per-node 1", HOST_PORT, "--reserve-cpu 3", "--label swarmlab.affinity.apart=service!=web"]
+
+
+def images(cluster, service="web"):
+    return sorted(task.spec.container.image for task in cluster.tasks(service))
+
+
+@pytest.mark.parametrize("flags", [*ONE_EACH, f"--mode global {HOST_PORT}", "--mode global --reserve-memory 3GiB"])
+def test_the_only_task_of_the_only_node_runs_during_the_download(swarm, flags):
+    cluster = swarm(workers=1)
+    cluster.model("web", "large", prepare="25s")
+    cluster.type(f"service create --name web {flags} nginx", "service update --image large web")
+    cluster.type("node update --label-add a=b w1")  # The enforcer counts the reservations.
+    assert (images(cluster), len(cluster.tasks("web", api.TaskState.PREPARING))) == (["nginx"], 1)
+    cluster.pass_time("8s")
+    assert images(cluster) == ["large"]
+
+
+@pytest.mark.parametrize("flags", [*ONE_EACH, "--replicas-max-per-node 1 --update-order start-first"])
+@pytest.mark.parametrize("lost", ["w1", "w3"])
+def test_a_replica_that_waits_neither_blocks_the_update_nor_takes_a_place(swarm, flags, lost):
+    cluster = swarm()
+    cluster.type(f"service create --name web --replicas 3 {flags} nginx", f"node drain {lost}")
+    slots = {task.slot: task.node_id for task in cluster.tasks("web")}
+    cluster.type("service update --image better web")
+    cluster.pass_time("20s")
+    assert (images(cluster), cluster.service("web").update_status.state) == (["better"] * 2, api.UpdateState.COMPLETED)
+    assert {task.slot: task.node_id for task in cluster.tasks("web")} == slots
+    cluster.type(f"node update --availability active {lost}")
+    assert images(cluster) == ["better"] * 3
+
+
+@pytest.mark.parametrize("rival", ["--reserve-cpu 3", "--label swarmlab.affinity.apart=service!=web"])
+def test_another_service_that_waits_does_not_take_the_place(swarm, rival):
+    cluster = swarm(workers=1)
+    cluster.model("web", "nginx", stop="3s")
+    cluster.type("service create --name web --reserve-cpu 3 nginx", f"service create --name rival {rival} nginx")
+    cluster.type("service update --image better web")
+    assert (images(cluster), images(cluster, "rival")) == (["better"], [])
+
+
+def test_an_update_is_not_complete_while_no_task_has_started(swarm):
+    cluster = swarm()
+    cluster.type("service create --name web --reserve-cpu 9 nginx", "service update --image better web")
+    cluster.pass_time("20m")
+    assert cluster.service("web").update_status.state is api.UpdateState.UPDATING
+    cluster.type("service update --reserve-cpu 1 web")
+    assert (images(cluster), cluster.service("web").update_status.state) == (["better"], api.UpdateState.COMPLETED)
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_a_successor_that_needs_the_device_gets_it_after_the_old_task_has_stopped(swarm, mode):
+    cluster = swarm(workers=0)
+    cluster.in_server(lambda: cluster.add_worker("w1", "card=first"))
+    cluster.type(f"service create --name web --mode {mode} --generic-resource card=1 nginx")
+    cluster.type("service update --image better web")
+    assert images(cluster) == ["better"]
+
+
+def test_two_services_exchange_their_full_nodes_and_one_alone_stops_nothing(swarm):
+    cluster = swarm(workers=2)
+    for name, node in (("web", "w1"), ("api", "w2")):
+        cluster.type(f"service create --name {name} --reserve-cpu 3 --constraint node.hostname=={node} nginx")
+    cluster.type("service update --constraint-rm node.hostname==w1 --constraint-add node.hostname==w2 web")
+    assert cluster.running("web") == {"w1": 1}
+    cluster.type("service update --constraint-rm node.hostname==w2 --constraint-add node.hostname==w1 api")
+    assert (cluster.running("web"), cluster.running("api")) == ({"w2": 1}, {"w1": 1})
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_drain_stops_a_task_that_no_other_node_takes(swarm, order):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name web --update-order {order} nginx", "node drain w1")
+    assert images(cluster) == []
+
+
+@pytest.mark.parametrize("parallelism", [0, 1])
+def test_a_forced_update_spreads_the_tasks(swarm, parallelism):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name web --replicas 6 --update-parallelism {parallelism} nginx")
+    cluster.in_server(lambda: [cluster.add_worker(name) for name in ("w2", "w3")])
+    cluster.pass_time("10s")
+    cluster.type("service update --force web")
+    assert cluster.running("web") == {"w1": 2, "w2": 2, "w3": 2}
