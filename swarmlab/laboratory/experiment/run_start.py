@@ -12,7 +12,7 @@ from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
-from swarmlab.laboratory.traces.sources import has_failures
+from swarmlab.laboratory.traces.sources import list_steps
 from swarmlab.laboratory.traces.start_nodes import REDEPLOY
 from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, amounts, join_names
 from swarmlab.plugin import Host
@@ -34,7 +34,7 @@ def is_static(run: Run, trace: Trace) -> bool:
     """Return whether nothing arrives, ends or fails after the start, at any seed."""
     if not len(trace) or (trace.start and trace.start.has_newcomers):
         return False
-    if any(event.at for event in trace.events) or has_failures(run.workload) or has_failures(run.cluster):
+    if any(event.at for event in trace.events) or "failures" in (*list_steps(run.workload), *list_steps(run.cluster)):
         return False
     return bool(trace.at[-1] < 2 * api.SECOND and (trace.lifetime == ENDLESS).all())
 
@@ -59,6 +59,20 @@ def describe_empty_start(run: Run, trace: Trace) -> list[str]:
     if run.start == "empty":
         why = "the version of one arm cannot begin with a placement"
     return [f"{START_NOTE}an empty cluster, and not the placement in {trace.start.source}: {why}"]
+
+
+def describe_unknown_start(run: Run, trace: Trace) -> list[str]:
+    """Return a note if a comparison of moves has neither a placement to begin with nor anything that disturbs one."""
+    if run.start != "input" or (trace.node != NO_NODE).any() or not _is_own_cluster(trace) or not is_static(run, trace):
+        return []
+    if "redeploy" in list_steps(run.workload):
+        return []
+    remedy = "list the pods or tasks with their nodes, or add a log of `docker stats` for each node"
+    return [f"{START_NOTE}an empty cluster, since the input does not say where the tasks run now; {remedy}"]
+
+
+def _is_own_cluster(trace: Trace) -> bool:
+    return trace.about.get("format") in ("kubernetes", "docker", "swarm") or STACK_SERVICES in trace.about
 
 
 def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
@@ -107,7 +121,7 @@ def describe_placeless(trace: Trace, view: Snapshot, rejected: int) -> str:
 
     `rejected` is the number of tasks that fit on no machine. While a machine is down, only these count.
     """
-    if trace.about.get("format") not in ("kubernetes", "docker", "swarm") and STACK_SERVICES not in trace.about:
+    if not _is_own_cluster(trace):
         return ""
     waiting = [task for task in _list_present(view) if task.status.state < api.TaskState.ASSIGNED]
     last_events = {event.machine: event.event for event in trace.events if event.at}

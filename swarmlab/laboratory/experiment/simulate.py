@@ -55,6 +55,7 @@ from swarmlab.laboratory.experiment.run_start import (
     describe_end,
     describe_placeless,
     describe_start,
+    describe_unknown_start,
     is_static,
     keeps_nodes,
 )
@@ -273,6 +274,8 @@ def simulate_trace(
     trace = fit_to_machines(trace, report := SkippedRows(), keeps_tasks=keeps_tasks)
     if trace.start and not keeps_tasks:
         trace, notes = redeploy(trace), [*describe_empty_start(run, trace), *notes]
+    else:
+        notes = [*describe_unknown_start(run, trace), *notes]
     input_notes = (*notes, *report_notes(report.about()))
     prepared = _prepare(run, trace, host, input_notes)
     input_notes = (*prepared.start_notes, *input_notes)

@@ -180,7 +180,7 @@ def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
     own = _events_on(machines, trace)
     if lost := len(trace.events) - len(own):
         notes.append(f"Events of machines left out, since the cluster has other machines: {lost:,}")
-        if not own and not events and has_failures(str(trace.about.get("text", ""))):
+        if not own and not events and "failures" in list_steps(str(trace.about.get("text", ""))):
             doubts = [*doubts, f"{notes[-1]}; leave out the step machines or --cluster"]
     if doubts:
         trace = replace(trace, about={**trace.about, "doubts": [*trace.about.get("doubts", ()), *doubts]})
@@ -197,12 +197,8 @@ def _with_daemon_nodes(trace: Trace) -> Trace:
     return with_daemon_nodes(trace)
 
 
-def has_failures(text: str) -> bool:
-    """Return whether a workload or a cluster has the step `failures`, even if no machine fails at some seed."""
-    return bool(text) and "failures" in _list_steps(text)
-
-
-def _list_steps(text: str) -> list[str]:
+def list_steps(text: str) -> list[str]:
+    """Return the names of the steps in a workload or a cluster."""
     return [piece.partition(":")[0] for joint, piece in _split(text) if joint == "|"]
 
 

@@ -100,6 +100,13 @@ def test_a_comparison_refills_the_empty_node_of_an_inventory():
     assert "rebalance at seed 1: Tasks on each node at the end: a 2, b 2, c 2." in result.notes
 
 
+def test_a_comparison_of_moves_says_if_it_lacks_the_placement():
+    Path("all").write_text(Path("node1").read_text())
+    assert "does not say where the tasks run now" in " ".join(
+        compare("shop.yml + all", THREE, candidate="rebalance", seeds=1).notes
+    )
+
+
 def test_both_arms_begin_empty_if_the_candidate_only_places():
     result = compare(LOGS, THREE, candidate="binpack", seeds=1)
     assert [run["nodes_used"] for run in result.runs] == [3, 1]

@@ -68,7 +68,7 @@ MISSED_SAMPLES = 3
 #: Docker prints dashes for a container that starts or stops.
 _EMPTY = EMPTY | {"-", "--", "undefined"}
 #: A log that begins with so many times and nothing else is one of usage.
-_IDLE_LINES = 1000
+_IDLE_LINES = 20
 _PLAIN = re.compile(r"[0-9][0-9.,]*(?:[eE][+-]?[0-9]+)?")
 _CPU_UNIT = re.compile(r"(.*[0-9]) ?(%|[num]|cores)")
 _TIME_WORD = re.compile(r"time|date|epoch|unix|when|utc|(^|_)(at|ts)(_|$)")
