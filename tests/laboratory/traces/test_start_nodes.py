@@ -130,6 +130,16 @@ def test_not_each_log_is_a_node(files):
     assert place("shop.yml + " + " + ".join(files)) == {}
 
 
+def test_the_logs_of_several_days_are_one_node():
+    write_log("a-2026-03-02.log", replicas("shop_web", [1]))
+    write_log("a-2026-03-03.log", {"shop_web.2.new": 1}, range(1440, 1443))
+    write_log("b-monday.log", replicas("shop_web", [2, 3]))
+    write_log("b-tuesday.log", {"shop_web.3.new": 1}, range(1440, 1443))
+    trace, _, doubts = bind("shop.yml + " + " + ".join(map(str, Path().glob("*.log"))))
+    assert (len(open_trace("a-2026-03-02.log + a-2026-03-03.log").start.names), doubts) == (1, "")
+    assert (count_on_nodes(trace)["shop_web"], trace.span) == ({"node-1": 2, "node-2": 1}, 6 * api.MINUTE)
+
+
 def test_a_task_that_changed_its_node_has_the_last_one():
     write_log("node1", lambda at: replicas("shop_web", [1, 2]) | ({"shop_web.3.new": 1} if at > 3 else {}), range(9))
     write_log("node2", lambda at: replicas("shop_web", [3] * (at < 4)), range(9))

@@ -223,7 +223,8 @@ class TracePlayer:
             services.append(service)
             tasks += running
         if tasks:
-            cluster.commit_past(api.Changes.each(map(api.Create, (*services, *tasks))), AGE)
+            actions = [*map(api.Create, services), *map(api.Create, tasks)]
+            cluster.commit_past(api.Changes.each(actions), AGE)
         for task in tasks:
             self._on_running(task)
 

@@ -1,9 +1,10 @@
 """Finds the node of each measured container, and so the node on which each task is at the end of the samples."""
 
 import os
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import combinations
+from itertools import combinations, product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +19,9 @@ from swarmlab.laboratory.traces.usage.owners import derive_owner
 from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples
 from swarmlab.laboratory.traces.usage.series import TASK_NAME
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED
+
+#: In the name of a log that is rotated each day or hour.
+_DATE = re.compile(r"[0-9]{4}-?[0-9]{2}-?[0-9]{2}(?:[T_-][0-9:-]+)?")
 
 
 class Sighting(NamedTuple):
@@ -37,11 +41,8 @@ def name_nodes(files: Sequence[UsageSamples]) -> list[UsageSamples]:
         if file.is_of_one_engine and not file.node and not _is_named_after_containers(file)
     ]
     names = dict(zip(logs, _name_files([files[place].table.path for place in logs]), strict=True))
-    contents = {place: _LogContent.of(files[place]) for place in logs}
-    for one, other in combinations(logs, 2):
-        if contents[one].is_same_node(contents[other]):
-            kept, dropped = sorted((names[one], names[other]))
-            names = {place: kept if name == dropped else name for place, name in names.items()}
+    for group in _group_logs({place: _LogContent.of(files[place]) for place in logs}):
+        names |= dict.fromkeys(group, names[min(group)])
     files = [file.on_node(names[place]) if place in names else file for place, file in enumerate(files)]
     # Only one of the files of CPU and memory may have the nodes.
     nodes: dict[SeriesName, set[str]] = {}
@@ -49,6 +50,20 @@ def name_nodes(files: Sequence[UsageSamples]) -> list[UsageSamples]:
         nodes.setdefault(name._replace(node=""), set()).add(name.node)
     known = {name: name._replace(node=min(own)) for name, own in nodes.items() if len(own) == 1}
     return [file._replace(names=[known.get(name, name) for name in file.names]) for file in files]
+
+
+def _group_logs(logs: Mapping[int, "_LogContent"]) -> Iterable[list[int]]:
+    """Return the keys of the logs of each node. The most similar ones join first, and two nodes at one time never."""
+    groups = {place: [place] for place in logs}
+    alike = {(one, other) for one, other in combinations(logs, 2) if logs[one].is_same_node(logs[other])}
+    for one, other in sorted(alike, key=lambda pair: (-logs[pair[0]].compare(logs[pair[1]]), pair)):
+        pairs = ((min(pair), max(pair)) for pair in product(groups[one], groups[other]))
+        if groups[one] is not groups[other] and all(
+            pair in alike or logs[pair[0]].takes_turns(logs[pair[1]]) for pair in pairs
+        ):
+            joined = groups[one] + groups[other]
+            groups |= dict.fromkeys(joined, joined)
+    return [group for place, group in groups.items() if place == group[0]]
 
 
 def _name_files(paths: Sequence[Path]) -> list[str]:
@@ -72,7 +87,11 @@ def _is_named_after_containers(file: UsageSamples) -> bool:
 class _LogContent(NamedTuple):
     """What a log has measured, and when."""
 
+    #: Its path without a date.
+    path: str
+    #: The containers; and the same without the ids of tasks, which change with each deployment.
     names: frozenset[str]
+    slots: frozenset[str]
     first: int
     last: int
     resources: frozenset[int]
@@ -82,18 +101,32 @@ class _LogContent(NamedTuple):
         """Return the content of a log."""
         first, last = (int(file.rounds[0]), int(file.rounds[-1])) if len(file.rounds) else (0, 0)
         resources = frozenset(np.flatnonzero((file.amounts != UNCHANGED).any(axis=1)).tolist())
-        return cls(frozenset(name.name for name in file.names), first, last, resources)
+        names = frozenset(name.name for name in file.names)
+        slots = frozenset(name.rpartition(".")[0] if TASK_NAME.fullmatch(name) else name for name in names)
+        return cls(_DATE.sub("", str(file.table.path)), names, slots, first, last, resources)
+
+    def takes_turns(self, other: "_LogContent") -> bool:
+        """Return whether one ends before the other begins."""
+        return self.last < other.first or other.last < self.first
+
+    def compare(self, other: "_LogContent") -> float:
+        """Return how similar both are: 2 for one path, else the share of their containers that both have."""
+        return 2.0 if self.path == other.path else len(self.slots & other.slots) / len(self.slots | other.slots)
 
     def is_same_node(self, other: "_LogContent") -> bool:
         """Return whether both have mostly the same containers, and these cannot be namesakes on two nodes."""
-        shared = self.names & other.names
-        if 2 * len(shared) <= min(len(self.names), len(other.names)):
+        take_turns = self.takes_turns(other)
+        if take_turns and self.path == other.path:
+            return True
+        shared = self.slots & other.slots if take_turns else self.names & other.names
+        if 2 * len(shared) <= min(len(self.slots), len(other.slots)):
             return False
         if self.resources.isdisjoint(other.resources):
             return True
-        if any(map(TASK_NAME.fullmatch, self.names | other.names)):
+        if not take_turns:
             return any(map(TASK_NAME.fullmatch, shared))
-        return self.last <= other.first or other.last <= self.first
+        has_tasks = self.slots != self.names or other.slots != other.names
+        return not has_tasks or not shared <= self.names
 
 
 def list_sightings(file: UsageSamples) -> Iterable[tuple[int, SeriesName]]:
@@ -118,7 +151,7 @@ def with_start(
     if not names:
         return replace(trace, start=trace.start and replace(trace.start, others=())), {}
     places = {name: place for place, name in enumerate(names)}
-    column, moved, crowded = np.full(len(trace), NO_NODE, np.int32), [], []
+    column, moved, crowded = np.full(len(trace), NO_NODE, np.int32), list[str](), list[str]()
     is_there = (trace.at <= api.SECOND) & (trace.lifetime == ENDLESS) & (trace.job == NO_JOB)
     for task, own in sightings.items():
         if is_there[task] and (own := sorted(one for one in own if one.name.node)):
