@@ -166,7 +166,7 @@ def to_service_name(namespace: str, name: str) -> str:
     """Return the name of the service for the workload with this name."""
     if namespace != "default":
         name = f"{namespace}_{name}"
-    return name.replace(".", "-")[:MAX_NAME].strip("-")
+    return name.replace(".", "-")[:MAX_NAME].strip("-_")
 
 
 def to_service_spec(

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.laboratory.traces.machines import USUAL_LABELS
-from swarmlab.laboratory.traces.trace import Trace, TraceMachine, is_global
+from swarmlab.laboratory.traces.trace import Trace, TraceMachine, is_global, join_names, with_columns, with_note
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.scheduling.facts.constraint import NODE_LABELS
 from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
 
@@ -21,15 +22,25 @@ def with_daemon_nodes(trace: Trace) -> Trace:
         return trace
     kinds, machines = list(trace.kinds), list(trace.machines)
     traits = TraitColumns([_to_node(machine) for machine in machines])
+    #: Kinds for which no machine gets a pod, and none was measured.
+    unused: list[int] = []
     for place, rules in daemons.items():
         excluded = np.flatnonzero(~traits.allowed(rules.nodes).allowed).tolist() if rules else []
         if not excluded:
+            continue
+        if len(excluded) == len(machines) and (trace.curve[trace.kind == place] == NO_CURVE).all():
+            unused.append(place)
             continue
         label = f"daemonset.{kinds[place].name}"
         kinds[place] = replace(kinds[place], constraints=(f"{NODE_LABELS}{label} != excluded",))
         for at in excluded:
             machines[at] = replace(machines[at], labels={**machines[at].labels, label: "excluded"})
-    return replace(trace, kinds=tuple(kinds), machines=tuple(machines))
+    trace = replace(trace, kinds=tuple(kinds), machines=tuple(machines))
+    if not unused:
+        return trace
+    names = join_names(kinds[place].name for place in unused)
+    trace = with_note(trace, f"DaemonSets without pods, since they allow none of the machines: {names}")
+    return with_columns(trace, tasks=np.flatnonzero(~np.isin(trace.kind, unused)))
 
 
 def _to_node(machine: TraceMachine) -> api.Node:

@@ -17,7 +17,7 @@ _BLANK = re.compile(r"\s*")
 #: Kind of a node, a pod, or a list of them in Kubernetes, in JSON or YAML.
 _KIND = re.compile(r"""^[^#\n]*?\bkind["']?\s*:\s*["']?(Node|Pod)(List)?\b""", re.MULTILINE)
 #: The first key of nearly each object of Kubernetes. Its kind may follow only after a long text.
-_API_VERSION = re.compile(r"""^(- +|[\[{ ]*\{ *)?["']?apiVersion["']? *:|\A[\s\[{]*"apiVersion"\s*:""", re.MULTILINE)
+_API_VERSION = re.compile(r"""^(- +|(--- +)?\{\s*)?["']?apiVersion["']? *:|\A[\s\[{]*"apiVersion"\s*:""", re.MULTILINE)
 _CONTROLLER = re.compile(
     r"""^kind *: *["']?(Deployment|(Stateful|Daemon|Replica)Set|Job|Kustomization)\b""", re.MULTILINE
 )

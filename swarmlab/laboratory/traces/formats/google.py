@@ -359,7 +359,9 @@ def _resources(cpus: float, memory: float) -> api.Resources:
 
 
 def _kind(cpus: float, memory: float, limit: int, job: str) -> TaskKind:
-    name = f"cpu{cpus:g}-memory{memory:g}" + (f"-job{job}" if job else "")
+    name = f"cpu{cpus:g}-memory{memory:g}"
+    if job:  # Such tasks become a service, whose name has no dots.
+        name = f"{name}-job{job}".replace(".", "_")
     return TaskKind(name=name, resources=_resources(cpus, memory), max_replicas=limit)
 
 

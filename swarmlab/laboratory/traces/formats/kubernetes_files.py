@@ -173,7 +173,8 @@ def _list_objects(documents: Iterable[tuple[Path, Any]], namespace: str) -> Iter
             if own_kind.endswith("List") and "items" in item and item is not document:
                 yield from _list_objects([(file, item)], namespace)
                 continue
-            fields = {key: value for key, value in item.items() if key != "metadata"} | {"kind": own_kind}
+            fields: dict[str, Any] = {key: value for key, value in item.items() if key != "metadata"}
+            fields["kind"] = own_kind
             if metadata := item.get("metadata"):
                 fields["metadata"] = {**metadata, "namespace": metadata.get("namespace") or namespace}
                 if not metadata.get("name") and metadata.get("generateName"):

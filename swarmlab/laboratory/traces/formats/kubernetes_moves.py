@@ -1,5 +1,9 @@
 """Lets simulated pods move only as `attach --kube` would move them, once their templates have its gate."""
 
+from collections import Counter
+from collections.abc import Iterator
+from posixpath import normpath
+
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -21,9 +25,18 @@ def with_move_rules(kind: TaskKind, pod: Pod, task: api.TaskSpec, controllers: C
         return kind
     if why := _explain_staying(pod, task, kind.labels.get(ORDER, ""), controllers):
         return replace(kind, labels={**kind.labels, MoveRules.OBJECTION: why})
-    container = api.ContainerSpec(image="workload", mounts=task.container.mounts if task.container else ())
+    container = api.ContainerSpec(image="workload", mounts=tuple(_list_mounts(task)))
     rules = api.ServiceSpec(task=api.TaskSpec(container=container), replicated=api.ReplicatedService(0))
     return replace(kind, rules=replace(rules, update=_ONE_BY_ONE))
+
+
+def _list_mounts(task: api.TaskSpec) -> Iterator[api.Mount]:
+    """Yield the mounts, each at a path of its own. The containers of a pod may have several at one path."""
+    uses = Counter[str]()
+    for mount in task.container.mounts if task.container else ():
+        path = normpath(mount.target)
+        uses[path] += 1
+        yield replace(mount, target=path if uses[path] == 1 else f"{path} ({uses[path]})")
 
 
 def _explain_staying(pod: Pod, task: api.TaskSpec, order: str, controllers: ControllerTable) -> str:

@@ -189,8 +189,8 @@ def test_google_2019_lifetime_is_the_time_on_machines(form: str, tmp_path: Path)
                 (tmp_path / f"{table}-{part:012}.json.gz").write_bytes(gzip.compress(text.encode()))
     trace = open_trace(str(tmp_path))
     assert tasks(trace) == [
-        (0, 15, "cpu0.5-memory0.25-job1"),
-        (30, 59, "cpu0.5-memory0.25-job1"),
+        (0, 15, "cpu0_5-memory0_25-job1"),
+        (30, 59, "cpu0_5-memory0_25-job1"),
         (60, 5, "cpu0.125-memory0.25"),
     ]
     assert trace.kinds[0].resources == Resources(32 * S, 64 << 30)
@@ -225,7 +225,7 @@ def test_google_2011_without_header(tmp_path: Path) -> None:
     (folder / "part-00000-of-00500.csv.gz").write_bytes(gzip.compress(rows.encode()))
     (folder / "part-00001-of-00500.csv.gz").write_bytes(gzip.compress(b"9000000000,,7,0,,5,u,2,9,0.25,0.5,0.1,1\n"))
     trace = open_trace(f"google2011:{tmp_path}")
-    assert tasks(trace) == [(0, 8_395, "cpu0.25-memory0.5-job7")]
+    assert tasks(trace) == [(0, 8_395, "cpu0_25-memory0_5-job7")]
     assert [note.split()[1] for note in trace.about["notes"]] == ["users", "priorities", "scheduling", "disk"]
     assert trace.kinds[0].max_replicas == 1
 

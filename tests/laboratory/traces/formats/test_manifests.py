@@ -189,6 +189,29 @@ def test_a_pod_stays_if_it_would_in_a_cluster(controller, why):
     assert bool(why) == bool(objection)
 
 
+def test_containers_may_mount_two_volumes_at_one_path():
+    containers = [{"volumeMounts": [{"name": name, "mountPath": "/data"}]} for name in "ab"]
+    read(a_controller("Deployment web", {"containers": containers, "volumes": [{"name": "a"}, {"name": "b"}]}))
+    run = Run(workload="app.yaml", cluster="2x1cpu/1GiB", strategy="spread", metrics=("placed",))
+    assert simulate(run).metrics["placed"] == 1
+
+
+def test_a_daemon_set_for_other_machines_has_no_pod():
+    trace = read(
+        a_controller("DaemonSet arm", {"nodeSelector": {"kubernetes.io/arch": "arm64"}}), a_controller("Job a")
+    )
+    trace, _ = with_cluster(trace, "2x1cpu/1GiB", 0)
+    assert numbers(trace) == {"a": 1}
+    assert trace.about["notes"][-1] == "DaemonSets without pods, since they allow none of the machines: arm"
+
+
+@pytest.mark.parametrize("start", ["---\n{\n  ", "{", "# rendered\n--- {"])
+def test_yaml_may_have_braces(start):
+    rest = 'kind: "Job", metadata: {name: a}, spec: {template: {spec: {containers: [{name: "main"}]}}}}'
+    Path("a.yaml").write_text(f'{start}apiVersion: "v1", {rest}')
+    assert numbers(open_trace("a.yaml")) == {"a": 1}
+
+
 def test_an_export_with_controllers_counts_its_pods_once():
     owner = {"ownerReferences": [{"kind": "Deployment", "name": "web", "controller": True}], "uid": "2"}
     controllers = [
