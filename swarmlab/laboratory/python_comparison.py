@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
+from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
@@ -28,7 +29,7 @@ from swarmlab.laboratory.experiment.runs import (
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import to_parameters
 from swarmlab.laboratory.reports.aim_text import verdict_lines
-from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes
+from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
 from swarmlab.plugin.hosting.python_arguments import (
@@ -56,9 +57,11 @@ class ComparisonResult:
     #: For each run: `arm`, `seed`, and each metric.
     runs: list[dict[str, Any]]
     notes: tuple[str, ...]
+    #: The lines with which the report of `ab` ends: how to run the winner on a stack, a manifest or an inventory.
+    winner: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
-        return "\n".join([self.summary, *self.notes, f"verdict: {self.verdict}"])
+        return "\n".join([self.summary, *self.notes, f"verdict: {self.verdict}", *self.winner])
 
 
 def compare(
@@ -148,10 +151,11 @@ def compare(
     plan = create_plan(
         request, *prepare_arms([first, *others], common, setting.limits, [setting.workload], own.catalog)
     )
-    report = Trial(plan, own_chance=own.chance).run(SerialBackend(partial(_run_job, own.catalog)))
+    trial = Trial(plan, own_chance=own.chance)
+    report = trial.run(SerialBackend(partial(_run_job, own.catalog)))
     if report.interrupted:
         raise KeyboardInterrupt
-    return _to_result(report.for_readers())
+    return _to_result(with_advice(report, trial, own.catalog).for_readers())
 
 
 def _check_numbers(seeds: int | None, windows: int | None, floor: float, confidence: float) -> None:
@@ -183,6 +187,7 @@ def _to_result(report: TrialReport) -> ComparisonResult:
         rows=[{"arm": one.candidate, **asdict(effect)} for one in report.comparisons for effect in one.effects],
         runs=[{"arm": run.arm, "seed": run.seed, **run.metrics} for run in report.runs],
         notes=(*failures, *reader_notes(report)),
+        winner=tuple(filter(None, winner_lines(report))),
     )
 
 

@@ -53,6 +53,7 @@ _LEAST_WAIT = 1.0
 #: ties alone change the balance by up to half of this; `bench verdicts` shows the effect.
 _LEAST_SHARE = 0.02
 _NO_AIMS = ArmAims()
+DOCKER_SWARM, KUBERNETES, OWN_CLUSTER = "docker-swarm", "kubernetes", "swarmlab"
 
 
 class ComparisonRules(api.Value, frozen=True, kw_only=True):
@@ -76,6 +77,19 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
     def named_metrics(self) -> list[str]:
         """The metrics that the user has named, also in gates."""
         return [*(measure.name for measure in self.measures), *(gate.metric for gate in self.gates)]
+
+
+class ClusterCommands(api.Value, frozen=True, kw_only=True):
+    """How one kind of real cluster gets the behaviour of an arm."""
+
+    #: The title of the arm.
+    arm: str
+    #: `DOCKER_SWARM`, `KUBERNETES` or `OWN_CLUSTER`.
+    cluster: str
+    #: Lines for a shell, in their order. Without any, `needs` says why.
+    commands: tuple[str, ...] = ()
+    #: Sentences about what the commands do not provide.
+    needs: tuple[str, ...] = ()
 
 
 class Comparison(api.Value, frozen=True, kw_only=True):
@@ -115,11 +129,18 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     losses: tuple[str, ...] = ()
     #: In a question about a site: the mean waits, with "all jobs", "account NAME" or "user NAME" as their `metric`.
     waits: tuple[MetricChange, ...] = ()
+    #: Sentences that say why the candidate has moved no task, and which flags would change that; or empty.
+    standstill: str = ""
+    #: A sentence that says why the verdict is "same", unless another one does.
+    why_same: str = ""
+    #: For a stack, a manifest or an inventory: how to run the arm that wins. Empty if none does.
+    winner_commands: tuple[ClusterCommands, ...] = ()
 
     @property
     def explanations(self) -> list[str]:
         """The sentences that say how the verdict came about."""
-        return [text for text in (f"{self.first_difference} {self.overload_cause}".strip(), self.wait_cause) if text]
+        difference = f"{self.first_difference} {self.overload_cause}".strip()
+        return [text for text in (self.standstill, self.why_same, difference, self.wait_cause) if text]
 
     @property
     def judged(self) -> list[MetricChange]:

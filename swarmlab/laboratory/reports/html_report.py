@@ -26,6 +26,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_number,
     format_recorded,
     largest_groups,
+    list_winner_commands,
     reader_notes,
 )
 from swarmlab.laboratory.reports.sweep_charts import sweep_curves
@@ -48,6 +49,7 @@ h1 { font-size: 1.5rem; margin: 0 0 .25rem; }
 h2 { font-size: 1.15rem; margin: 2.5rem 0 .5rem; }
 h3 { font-size: 1rem; margin: 1.75rem 0 .25rem; }
 code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
+pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-space: pre-wrap; }
 .scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 90vh); min-height: 48rem;
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
 .plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
@@ -183,7 +185,7 @@ def _body(
         f"<p><code>{escape(describe_conditions(report))}</code></p>",
         *(_section(report, comparison, outcomes) for comparison in report.comparisons),
     ]
-    return [*body, *bottom, _failures(report), _about(report)]
+    return [*body, *bottom, _failures(report), _about(report), *_winners(report)]
 
 
 def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tuple[list[str], list[str]]:
@@ -302,6 +304,17 @@ def _failures(report: TrialReport) -> str:
         for failure in report.failures
     ]
     return f"<h2>Runs that failed</h2><ul>{''.join(rows)}</ul>" if rows else ""
+
+
+def _winners(report: TrialReport) -> list[str]:
+    parts = []
+    for heading, one in list_winner_commands(report):
+        if heading:
+            commands = escape("\n".join(one.commands))
+            parts.append(f"<p>{escape(heading)}</p><pre><code>{commands}</code></pre>")
+        if one.needs:
+            parts.append(f"<p>{escape(' '.join(one.needs))}</p>")
+    return ["<h2>In your cluster</h2>", *parts] if parts else []
 
 
 def _about(report: TrialReport) -> str:

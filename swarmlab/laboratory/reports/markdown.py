@@ -1,5 +1,6 @@
 """Markdown report for a comment on a pull request."""
 
+import re
 from collections.abc import Sequence
 
 from swarmlab.laboratory.ab.comparison import Comparison
@@ -17,6 +18,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_number,
     format_recorded,
     largest_groups,
+    list_winner_commands,
     reader_notes,
 )
 
@@ -75,7 +77,17 @@ def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     lines += [f"<sub>{' '.join(map(_escaped, reader_notes(report)))}</sub>", ""]
     if details:
         lines += ["<details><summary>What was run</summary>", "", *_arms(report), "</details>", ""]
-    return "\n".join(lines)
+    return "\n".join([*lines, *_winners(report)])
+
+
+def _winners(report: TrialReport) -> list[str]:
+    lines = []
+    for heading, one in list_winner_commands(report):
+        if heading:
+            fence = "`" * max([3, *(len(run) + 1 for line in one.commands for run in re.findall("`+", line))])
+            lines += [_escaped(heading), "", f"{fence}sh", *one.commands, fence, ""]
+        lines += [_escaped(" ".join(one.needs)), ""] if one.needs else []
+    return lines
 
 
 def _sign(verdict: str, *comparisons: Comparison) -> str:

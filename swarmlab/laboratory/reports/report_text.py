@@ -1,11 +1,12 @@
 """Texts that all reports of a comparison share."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import groupby, islice
 
 from swarmlab.api.quantities import format_duration
 from swarmlab.formats.notation.terminal import printable
-from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.advice import to_flags_of_ab
+from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
@@ -26,6 +27,7 @@ _ROUTINE = (SHIFTED_TIMES, LATE_ARRIVALS, OVERRUNS, MEAN_WAIT_NOTE, LIMITED)
 MOST_GROUPS = 20
 #: From this relative change on, the two values say more than a percentage.
 _HUGE_CHANGE = 10.0
+_CLUSTERS = {DOCKER_SWARM: "a Docker Swarm", KUBERNETES: "Kubernetes", OWN_CLUSTER: "swarmlab's own cluster"}
 WAITS_TITLE = "mean waits in seconds"
 
 
@@ -186,6 +188,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     if any(arm.queue for arm in plan.arms):
         found += [f"{arm.name} ran without a queue; --queue gives all arms one." for arm in plan.arms if not arm.queue]
     allowed = {arm.name for arm in plan.arms if "one-replica" in arm.parameters.get("rebalancer.allow", "")}
+    explained = {comparison.candidate for comparison in report.comparisons if comparison.standstill}
     refused = {run.arm for run in report.runs if run.held_back.refused}
     found += [
         f"{arm} moved no task. {'Its moves were refused' if arm in refused else 'It may have proposed none'}. "
@@ -193,21 +196,58 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
         + " The only replica of a service needs --set rebalancer.allow=one-replica."
         * (arm not in allowed)
         for arm in plan.rebalancing_arms
-        if {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
+        if arm not in explained and {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]
     if report.interrupted:
         found.append("The comparison was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
-    shown, more = list(report.notes[:NOTES]), "not shown"
+    notes = _list_run_notes(report, explained)
+    shown, more = notes[:NOTES], "not shown"
     if is_about_site(plan.arms) and is_short:
-        shown = [note for note in report.notes if not any(words in note for words in _ROUTINE)]
+        shown = [note for note in notes if not any(words in note for words in _ROUTINE)]
         shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "in -o wide"
     elif is_about_site(plan.arms):
-        shown = list(report.notes[:_SITE_NOTES])
+        shown = notes[:_SITE_NOTES]
     found += [f"{note}." for note in shown]
-    if hidden := len(report.notes) - len(shown):
+    if hidden := len(notes) - len(shown):
         found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} {more}.")
     return found
+
+
+def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str]:
+    """Return the notes of the runs with the flags of `ab`, but without those about the standstill of these arms."""
+    notes, baseline = [], report.plan.arms[0].name
+    #: {note of the rebalancer: the arms that have it}
+    standstills: dict[str, set[str]] = {}
+    for run in report.runs:
+        for text in run.held_back.standstill:
+            standstills.setdefault(text, set()).add(run.arm)
+    for note in report.notes:
+        arms = next((arms for text, arms in standstills.items() if note.endswith(text)), None)
+        if arms is None:
+            notes.append(note)
+        elif not arms <= set(explained):
+            flag = "--candidate-set" if baseline not in arms else "--set" if len(arms) > 1 else "--baseline-set"
+            notes.append(to_flags_of_ab(note, flag))
+    return notes
+
+
+def list_winner_commands(report: TrialReport) -> list[tuple[str, ClusterCommands]]:
+    """Return the commands of the winners, each with its heading. That is empty if there is nothing to type."""
+    found: list[tuple[str, ClusterCommands]] = []
+    for one in (one for comparison in report.comparisons for one in comparison.winner_commands):
+        heading = f"To run {one.arm} on {_CLUSTERS[one.cluster]}:" if one.commands else ""
+        if heading or not any(one.needs == other.needs for _, other in found):
+            found.append((heading, one))
+    return found
+
+
+def winner_lines(report: TrialReport) -> list[str]:
+    """Return the commands of the winners as plain text."""
+    lines = []
+    for heading, one in list_winner_commands(report):
+        lines += ["", heading, *(f"    {line}" for line in one.commands), *one.needs] if heading else ["", *one.needs]
+    return lines
 
 
 def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:

@@ -18,6 +18,7 @@ from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, s
 from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
@@ -92,7 +93,8 @@ def _run_trials(
             trials.append(Trial(plan, versions, samples=samples or bool(options.html), scene=scene, on_result=store))
             title = " / ".join(arm.label for arm in plan.arms)[:40]
             with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
-                reports.append(replace(trials[-1].run(backend, progress), command=options.line, version=version()))
+                report = trials[-1].run(backend, progress)
+            reports.append(replace(with_advice(report, trials[-1]), command=options.line, version=version()))
             if reports[-1].interrupted:
                 break
     finally:

@@ -25,6 +25,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_recorded,
     largest_groups,
     reader_notes,
+    winner_lines,
 )
 
 #: Most accounts, and most users, without `-o wide`.
@@ -107,6 +108,8 @@ def print_report(report: TrialReport, output: str) -> None:
             print(note)
         if is_single:
             print(_describe_verdict(report.comparisons[0]))
+        for line in winner_lines(report):
+            print(printable(line))
 
 
 def _describe_verdict(comparison: Comparison) -> str:

@@ -1,0 +1,116 @@
+"""Completes a report: why a candidate moved nothing or made no difference, and the commands that run the winner."""
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.summary import describe_change, format_amount
+from swarmlab.laboratory.ab.trial import Trial, TrialReport
+from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.runs import Arm, RunResult
+from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
+from swarmlab.plugin import Catalog
+from swarmlab.plugin.hosting.registry import MOVER
+
+#: What the rebalancer's notes call the setting for shared storage, which is no flag of `ab`.
+_SHARED = re.compile(r"--shared(?= or )|the setting shared")
+_FAILURES = "| failures:mtbf=8h,mttr=10m"
+
+
+def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -> TrialReport:
+    """Return the report of a trial with these sentences and commands. `own`: the caller's strategies and plugins."""
+    arms = {arm.name: arm for arm in report.plan.arms}
+    comparisons = []
+    for comparison in report.comparisons:
+        arm = arms[comparison.candidate]
+        standstill = ""
+        if arm.name in report.plan.rebalancing_arms and not comparison.cannot_differ:
+            standstill = _describe_standstill(arm, list(trial.outcomes(arm.name).values()))
+        why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
+        comparisons.append(replace(comparison, standstill=standstill, why_same=why_same))
+    return _with_commands(replace(report, comparisons=tuple(comparisons)), trial, own)
+
+
+def to_flags_of_ab(note: str, flag: str) -> str:
+    """Return a note of the rebalancer with `flag`, such as --candidate-set, for each setting that it suggests."""
+    note = note.replace("--set ", f"{flag} ").replace("(in a simulation, ", "(here, ")
+    return _SHARED.sub(f"{flag} rebalancer.shared=PATH", note)
+
+
+def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
+    """Return why an arm that can move tasks has moved none; empty if it has, or if the runs do not show why."""
+    if not runs or any(run.metrics.get("moves") != 0 for run in runs):
+        return ""
+    first = f"{arm.label} moved no task"
+    notes = [(run.run.seed, note) for run in runs for note in run.held_back.standstill]
+    if notes:
+        seed, note = next((one for one in notes if "--set " in one[1]), notes[0])
+        return f"{first}. At the end of seed {seed}, {to_flags_of_ab(note, '--candidate-set')}."
+    if any(run.held_back.refused or run.held_back.halt or run.held_back.budgets or run.held_back.waits for run in runs):
+        return ""  # The caveats and the notes have these.
+    if (arm.rebalance or arm.strategy) != MOVER or arm.plugins or arm.ref or "rebalancer.mode" in arm.parameters:
+        return ""  # Other code may have other reasons.
+    if is_scenario(runs[0].run.workload) or not all(run.reasons and run.reasons.has_replicas for run in runs):
+        return ""
+    text = f"{first}: it found no node that a move should refill or relieve."
+    if not any(run.has_outages for run in runs):
+        text += f" No machine failed; to compare that, add '{_FAILURES}' to the workload."
+    return text
+
+
+def _explain_same(comparison: Comparison) -> str:
+    """Return why no metric decides; empty if the first sentence says it."""
+    if comparison.verdict != SAME or comparison.gates or comparison.cannot_differ or not comparison.judged:
+        return ""
+    if comparison.identical or any(effect.verdict == INCONCLUSIVE for effect in comparison.judged):
+        return ""  # A note, or the first sentence, has the reason.
+    changed = [effect for effect in comparison.judged if effect.difference and effect.verdict == SAME]
+    if not changed:
+        how = (
+            "although they place tasks differently"
+            if comparison.first_difference
+            else "and no other placement was seen"
+        )
+        return f"Each judged metric has the same mean in both arms, {how}."
+    nearest = max(changed, key=_share_of_floor)
+    info = metric_info(nearest.metric, is_own=nearest.is_own)
+    least = f"{format_amount(info.factor * nearest.floor)}{info.unit}"
+    return f"At most, {describe_change(nearest)}; only a certain change of {least} or more would count."
+
+
+def _share_of_floor(effect: MetricChange) -> float:
+    return abs(effect.difference) / effect.floor if effect.floor else float("inf")
+
+
+def _find_winners(report: TrialReport) -> dict[int, Arm]:
+    """Return {place of a comparison: the arm that wins it}. The baseline wins only if it wins against all."""
+    baseline, *candidates = report.plan.arms
+    if all(comparison.verdict == WORSE for comparison in report.comparisons):
+        return {0: baseline}
+    return {
+        place: candidates[place]
+        for place, comparison in enumerate(report.comparisons)
+        if comparison.verdict == BETTER or (comparison.verdict == SAME and comparison.gates)
+    }
+
+
+def _with_commands(report: TrialReport, trial: Trial, own: Catalog | None) -> TrialReport:
+    setting, winners = report.plan.setting, _find_winners(report)
+    runs = [run for arm in winners.values() for run in trial.outcomes(arm.name).values()]
+    has_replicas = any(run.reasons and run.reasons.has_replicas for run in runs)
+    if report.interrupted or not has_replicas or is_scenario(setting.workload):
+        return report
+    from swarmlab.laboratory.ab.cluster_commands import find_origin, write_commands  # Most comparisons can save this.
+
+    cluster = setting.cluster or report.plan.arms[0].cluster
+    seed = report.plan.first_seed
+    origin = find_origin(with_cluster(open_trace(setting.workload, seed, cluster=cluster), cluster, seed)[0])
+    comparisons = list(report.comparisons)
+    for place, arm in winners.items() if origin.clusters else ():
+        has_moved = any(run.metrics.get("moves") for run in trial.outcomes(arm.name).values())
+        commands = write_commands(arm, setting, origin, has_moved=has_moved, own=own)
+        comparisons[place] = replace(comparisons[place], winner_commands=tuple(commands))
+    return replace(report, comparisons=tuple(comparisons))

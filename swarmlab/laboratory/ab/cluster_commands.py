@@ -1,0 +1,243 @@
+"""The commands that give a real cluster the behaviour that an arm had in the simulation.
+
+Where a default differs between the two, a command has the simulated value, or a sentence names what the cluster needs.
+docs/reference/comparison-methods.md lists these differences.
+"""
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.api.service_labels import STACK_LABEL
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.control_plane.virtual.simulation import find_settings
+from swarmlab.formats.kubernetes.rules import POD_LABEL
+from swarmlab.formats.kubernetes.staying_pods import GATE
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
+from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands
+from swarmlab.laboratory.experiment.move_settings import list_placing_plugins
+from swarmlab.laboratory.experiment.runs import Arm, Run
+from swarmlab.laboratory.experiment.simulate import open_host
+from swarmlab.laboratory.traces.trace import Trace, is_global
+from swarmlab.plugin import Catalog, Host
+from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
+from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, load_installed, queue_specs
+from swarmlab.plugin.hosting.registry import MOVER
+from swarmlab.plugin.hosting.validation import constructor_parameters
+from swarmlab.plugin.move_rules import split_list
+from swarmlab.scheduling.facts.mounts import find_mounted_data
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
+
+#: Settings for which `attach` has a flag.
+_SETTING_FLAGS = ("mode", "allow", "shared", "only-labelled", "return-wait")
+_SAMPLES = "usage_prometheus"
+_PROMETHEUS = (
+    "It needs samples from a Prometheus that scrapes {}. Unless that is at http://127.0.0.1:9090, add "
+    f"--set {_SAMPLES}.url=URL."
+)
+_POD_QUERIES = f"Set {_SAMPLES}.service_cpu and {_SAMPLES}.service_memory to queries for one pod of each workload."
+_OPT_IN = (
+    f"Only pods that opt in are placed or moved. Once it runs, add 'schedulingGates: [{{name: {GATE}}}]' to their "
+    "templates, which starts a rollout."
+)
+_WAITS_FOR_DATA = (
+    "There, a replica with a local volume waits for a failed node. In the simulation it started on another one, as "
+    "under Docker."
+)
+_DOCKER_KEEPS = (
+    "A service stays there if its image declares a volume, or is not on the manager. Some services move only on "
+    "request. 'swarmlab rebalance plan' says why tasks stay."
+)
+
+
+class WorkloadOrigin(NamedTuple):
+    """What the commands depend on in a workload."""
+
+    #: The kinds of cluster that can run it; none unless it is a stack, a manifest or an inventory.
+    clusters: tuple[str, ...]
+    has_usage: bool
+    #: Whether its pods were simulated without the default spreading of Kubernetes.
+    lacks_default_spread: bool
+    #: Whether machines fail while a replica has data on its node.
+    may_lose_data: bool
+
+
+class _LiveArm(NamedTuple):
+    """An arm as a cluster has to start it."""
+
+    #: The flags that all commands share.
+    flags: list[str]
+    #: Settings of the rebalancer, and the mode that they come to.
+    settings: Mapping[str, str]
+    mode: str
+    #: Whether it chooses other nodes for new tasks than `spread` does.
+    places: bool
+    #: Whether it may read samples, and has no plugin that supplies them.
+    needs_samples: bool
+
+
+def find_origin(trace: Trace) -> WorkloadOrigin:
+    """Return the origin of a workload."""
+    form, clusters = trace.about.get("format"), tuple[str, ...]()
+    if form == "kubernetes" or any(POD_LABEL in kind.labels for kind in trace.kinds):
+        clusters = (KUBERNETES,)
+    elif form in ("docker", "swarm") or any(STACK_LABEL in kind.labels for kind in trace.kinds):
+        clusters = DOCKER_SWARM, OWN_CLUSTER
+    lacks_spread = KUBERNETES in clusters and _lacks_default_spread(trace)
+    return WorkloadOrigin(clusters, trace.usage is not None, lacks_spread, _may_lose_data(trace))
+
+
+def _lacks_default_spread(trace: Trace) -> bool:
+    """Return whether the workload has controllers that Kubernetes spreads, and none has the label for that."""
+    replicated = [kind for kind in trace.kinds if kind.service and NODE_BOUND not in kind.labels]
+    return bool(replicated) and not any(DEFAULT_SPREAD in kind.labels for kind in replicated)
+
+
+def _may_lose_data(trace: Trace) -> bool:
+    if not any(event.event == "stop" and event.at for event in trace.events):
+        return False
+    tasks = (kind.rules.task for kind in trace.kinds if kind.rules and not is_global(kind))
+    return any(data.is_local and data.is_writable and data.source for task in tasks for data in find_mounted_data(task))
+
+
+def write_commands(
+    arm: Arm, setting: Run, origin: WorkloadOrigin, *, has_moved: bool, own: Catalog | None = None
+) -> list[ClusterCommands]:
+    """Return the commands of an arm for each kind of cluster.
+
+    Args:
+        arm: The arm.
+        setting: What all runs share.
+        origin: That of the workload.
+        has_moved: Whether the arm has moved a task in any run.
+        own: The strategies and plugins that are objects of the caller.
+    """
+    if arm.ref:
+        why = f"{arm.label} has other code; a comparison in a checkout of {arm.ref} names its command."
+        return [ClusterCommands(arm=arm.label, cluster=cluster, needs=(why,)) for cluster in origin.clusters]
+    try:
+        live = _to_live_arm(arm, setting, origin, own)
+    except api.PluginError as error:
+        why = f"No cluster can run {arm.label}: {error}."
+        return [ClusterCommands(arm=arm.label, cluster=cluster, needs=(why,)) for cluster in origin.clusters]
+    found = []
+    for cluster in origin.clusters:
+        if cluster == OWN_CLUSTER:
+            commands, needs = _write_for_own_cluster(live)
+            needs += [_WAITS_FOR_DATA] * origin.may_lose_data
+        elif cluster == KUBERNETES:
+            commands, needs = _write_for_kubernetes(arm, live, origin)
+        else:
+            commands, needs = _write_for_docker(arm, live, has_moved=has_moved)
+        if commands and arm.cluster:
+            needs.append(f"It needs the machines {arm.cluster}.")
+        lines = tuple(shlex.join(["swarmlab", *words]) for words in commands)
+        found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
+    return found
+
+
+def _to_live_arm(arm: Arm, setting: Run, origin: WorkloadOrigin, own: Catalog | None) -> _LiveArm:
+    """Raises PluginError if no cluster can load the arm."""
+    specs = {arm.strategy, arm.rebalance, *arm.plugins, *queue_specs(arm.queue)}
+    if own is not None and (unsaved := specs & {*own.strategies, *own.plugins}):
+        raise api.PluginError(min(unsaved), "", "is an object of this program, wanted: a file")
+    with open_host(arm.run(setting, 0), own=own) as host:
+        check_simulation_plugins(host.hooks, is_live=True)
+        check_power_plugins(host.hooks, is_live=True)
+        settings = find_settings(arm.parameters, host)
+        parameters = {
+            key: text
+            for key, text in arm.parameters.items()
+            if not (key.startswith(SETTING_PREFIX) and key.removeprefix(SETTING_PREFIX) in settings)
+        }
+        reads_workload = origin.has_usage and not host.hooks.usages
+        if reads_workload and _has_usage_switch(host) and parameters.get("usage", "auto") == "auto":
+            parameters["usage"] = "on"
+        flags = ["--strategy", arm.strategy]
+        flags += ["--rebalance", arm.rebalance] if arm.rebalance else []
+        flags += ["--queue", arm.queue] if arm.queue else []
+        flags += [word for plugin in arm.plugins for word in ("--plugin", plugin)]
+        flags += [word for key, text in parameters.items() for word in ("--set", f"{key}={text}")]
+        mode = settings.get("mode") or (AUTO if host.registry.proposers else PLAN)
+        return _LiveArm(
+            flags=flags,
+            settings=settings,
+            mode=mode,
+            places=arm.strategy not in ("spread", MOVER) or _has_placing_plugin(host),
+            needs_samples=reads_workload and (parameters.get("usage") == "on" or _may_read_usage(arm)),
+        )
+
+
+def _has_usage_switch(host: Host) -> bool:
+    """Return whether a strategy has the parameter `usage` of `rebalance`, whose default reads no live samples."""
+    strategies = filter(None, (host.strategy, host.registry.rebalance_strategy))
+    return any(constructor_parameters(type(one), one.name).get("usage") == "auto" for one in strategies)
+
+
+def _has_placing_plugin(host: Host) -> bool:
+    return bool({*list_placing_plugins(host)} - {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)})
+
+
+def _may_read_usage(arm: Arm) -> bool:
+    """Return whether the arm has `usage-aware`, or code that does not ship with swarmlab."""
+    shipped = load_installed(shipped=True)
+    strategies = {arm.strategy, arm.rebalance} - {""}
+    return "usage-aware" in strategies or bool(
+        strategies - {*shipped.strategies} or {*arm.plugins} - {*shipped.plugins}
+    )
+
+
+def _write_for_own_cluster(live: _LiveArm) -> tuple[list[list[str]], list[str]]:
+    if not live.settings:
+        return [live.flags], []
+    return [live.flags, _to_set_command(live.settings)], ["Type the second command while the first one runs."]
+
+
+def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[list[list[str]], list[str]]:
+    moves = live.mode == AUTO or live.settings.get("make-room") == "true"
+    if arm.queue or (live.places and not (moves and has_moved)):
+        return [], [f"A Docker Swarm places new tasks itself, so it cannot run {arm.label}."]
+    if not moves:
+        return [], [f"A Docker Swarm already places tasks as {arm.label} does."]
+    commands, needs = _write_attach([], live)
+    if live.places or not has_moved:
+        needs.append(f"Docker still places new tasks, so the part of the gain that {arm.label} owes to that is lost.")
+    if live.needs_samples:
+        needs.append(_PROMETHEUS.format("cAdvisor"))
+    return commands, [*needs, _DOCKER_KEEPS]
+
+
+def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> tuple[list[list[str]], list[str]]:
+    if live.flags == ["--strategy", "kube"] and not live.settings:
+        return [], [f"kube-scheduler already places pods as {arm.label} does."]
+    commands, needs = _write_attach(["--kube", *["--no-default-spread"] * origin.lacks_default_spread], live)
+    if live.needs_samples:
+        needs += [_PROMETHEUS.format("node-exporter and the kubelets"), _POD_QUERIES]
+    return commands, [*needs, _OPT_IN]
+
+
+def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:
+    """Return `attach`, and `rebalance set` if a setting has no flag. Then no move may begin before it."""
+    flags = [*live.flags, *(("--plugin", _SAMPLES) if live.needs_samples else ()), *_list_setting_flags(live.settings)]
+    others = {key: text for key, text in live.settings.items() if key not in _SETTING_FLAGS}
+    switch = {AUTO: ["--auto"], TRIAL: ["--trial"]}.get(live.mode, [])
+    if not others:
+        return [["attach", *target, *switch, *flags]], []
+    later = f" Its settings are stored; at later starts, add {switch[0]} to the first one." if switch else ""
+    commands = [["attach", *target, *flags], _to_set_command(others | {"mode": live.mode})]
+    return commands, [f"Type the second command while the first one runs.{later}"]
+
+
+def _list_setting_flags(settings: Mapping[str, str]) -> Iterator[str]:
+    for key in ("allow", "shared"):
+        for value in split_list(settings.get(key, "")):
+            yield from (f"--{key}", value)
+    if settings.get("only-labelled") == "true":
+        yield "--only-labelled"
+    if "return-wait" in settings:
+        yield from ("--return-wait", settings["return-wait"])
+
+
+def _to_set_command(settings: Mapping[str, str]) -> list[str]:
+    return ["rebalance", "set", *(f"{key}={text}" for key, text in settings.items())]

@@ -1,0 +1,235 @@
+"""What a comparison advises: the commands that run its winner, and the flags that end a standstill."""
+
+import html
+import json
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from laboratory.measured_clusters import replicas, to_node, to_pod, write_inventory, write_log
+
+from swarmlab import api
+from swarmlab.attached.kubernetes import KubernetesConfig
+from swarmlab.attached.swarm import SwarmConfig
+from swarmlab.cli.attach.commands import _settings
+from swarmlab.cli.main import build_call
+from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
+from swarmlab.formats.notation.key_values import labels
+from swarmlab.laboratory import compare
+from swarmlab.laboratory.ab.advice import to_flags_of_ab
+from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
+from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
+from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run
+from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.plugin import Host
+from swarmlab.scheduling.rebalancer.settings import KEYS, RebalancerSettings, format_settings, with_settings
+
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/comparison-methods.md"
+SETTING = Run(workload="", strategy="", limits=CandidateLimits(in_process=True))
+MOVER = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance(view):\n    return []\n"
+
+
+@pytest.fixture(autouse=True)
+def in_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(cluster, strategy="rebalance", *, has_usage=False, has_moved=True, **fields):
+    origin = WorkloadOrigin((cluster,), has_usage, lacks_default_spread=False, may_lose_data=False)
+    [found] = write_commands(Arm(name="new", strategy=strategy, **fields), SETTING, origin, has_moved=has_moved)
+    return found
+
+
+def parse(line):
+    program, *words = shlex.split(line)
+    assert program == "swarmlab"
+    return build_call(words).options
+
+
+def read_settings(commands):
+    """Return the settings of the rebalancer after these commands."""
+    start, *later = map(parse, commands)
+    given = _settings(start) | {"mode": "auto" if start.auto else "plan"} if start.words == "attach" else {}
+    for line in commands[1:]:
+        given |= labels("set", shlex.split(line)[3:])
+    assert [options.words for options in later] in ([], ["rebalance set"])
+    return format_settings(with_settings(RebalancerSettings(), given))
+
+
+CHANGED = {
+    "mode": "auto",
+    "allow": "one-replica,unknown-image",
+    "shared": "/mnt/my disk,/srv/$(it's)",
+    "schedule": "02:00,14:30",
+    "hours": "22:00-06:00",
+    **dict.fromkeys(("make-room", "only-labelled"), "true"),
+    **dict.fromkeys(("cluster-moves", "service-moves", "node-moves", "arrivals", "halt-after"), "7"),
+    **dict.fromkeys(("window", "cooldown", "min-age", "no-return", "drift", "stable", "return-wait"), "7m"),
+}
+
+
+@pytest.mark.parametrize("cluster", [DOCKER_SWARM, KUBERNETES, OWN_CLUSTER])
+def test_each_setting_of_the_rebalancer_reaches_the_cluster(cluster):
+    assert set(CHANGED) == set(KEYS)
+    found = write(cluster, parameters={f"rebalancer.{key}": text for key, text in CHANGED.items()})
+    assert read_settings(found.commands) == CHANGED
+    assert "--auto" not in found.commands[0], "no move may begin before `hours` is set"
+
+
+@pytest.mark.parametrize("cluster", [DOCKER_SWARM, KUBERNETES, OWN_CLUSTER])
+def test_a_live_host_loads_from_the_command(cluster):
+    Path("it's mine.py").write_text(MOVER)
+    arm = {"rebalance": "rebalance", "plugins": ("./it's mine.py",), "parameters": {"slack": "0.5"}}
+    [command] = write(cluster, "spread", has_usage=True, **arm).commands
+    options = parse(command)
+    assert options.plugin == ["./it's mine.py", *["usage_prometheus"] * (cluster != OWN_CLUSTER)]
+    assert (getattr(options, "kube", None) is not None) == (cluster == KUBERNETES)
+    assert cluster == OWN_CLUSTER or options.auto
+    host = Host.load(options.strategy, options.plugin, labels("--set", options.set), mover=options.rebalance)
+    assert (host.strategy.name, host.registry.proposer_names) == ("spread", ("rebalance", "it's mine"))
+    assert labels("--set", options.set) == {"slack": "0.5", "usage": "on"}
+
+
+@pytest.mark.parametrize(
+    ("strategy", "has_usage", "parameters", "flags"),
+    [
+        ("rebalance", False, {}, "--auto --strategy rebalance"),
+        ("rebalance", True, {}, "--auto --strategy rebalance --set usage=on --plugin usage_prometheus"),
+        ("rebalance", True, {"usage": "off"}, "--auto --strategy rebalance --set usage=off"),
+        ("rebalance", False, {"rebalancer.mode": "plan"}, "--strategy rebalance"),
+        ("usage-aware", True, {}, "--strategy usage-aware --plugin usage_prometheus"),
+        ("binpack", True, {}, "--strategy binpack"),
+    ],
+)
+def test_samples_and_moves_are_switched_on_where_the_simulation_had_them(strategy, has_usage, parameters, flags):
+    found = write(KUBERNETES, strategy, has_usage=has_usage, parameters=parameters)
+    assert found.commands == (f"swarmlab attach --kube {flags}",)
+    assert any("Prometheus" in text for text in found.needs) == ("usage_prometheus" in flags)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "strategy", "fields", "why"),
+    [
+        (DOCKER_SWARM, "binpack", {}, "places new tasks itself, so it cannot run new"),
+        (DOCKER_SWARM, "spread", {"plugins": ("zone",)}, "places new tasks itself"),
+        (DOCKER_SWARM, "spread", {}, "already places tasks as new does"),
+        (KUBERNETES, "kube", {}, "kube-scheduler already places pods"),
+        (OWN_CLUSTER, "spread", {"plugins": ("sleep",)}, "No cluster can run new: .*simulated machines"),
+        (OWN_CLUSTER, "spread", {"ref": "v1"}, "a checkout of v1"),
+    ],
+)
+def test_no_command_is_given_where_none_would_act(cluster, strategy, fields, why):
+    found = write(cluster, strategy, **fields)
+    assert not found.commands
+    assert re.search(why, " ".join(found.needs))
+
+
+def test_a_gain_without_moves_is_not_promised_for_a_docker_swarm():
+    assert "is lost" in write(DOCKER_SWARM, has_moved=False).needs[0]
+    assert "is lost" not in " ".join(write(DOCKER_SWARM).needs)
+
+
+def test_the_origin_of_a_workload():
+    Path("db.yml").write_text("services: {db: {image: db, volumes: ['/srv/db:/data']}}")
+    write_inventory("pods.json", to_node("a"), to_pod("web-1", "a"))
+    failing = "db.yml | machines:2x1cpu/1GiB | failures:mtbf=1h"
+    texts = "db.yml", failing, "pods.json", "pods.json?default-spread=false", "services:count=2"
+    assert [tuple(find_origin(open_trace(text))) for text in texts] == [
+        ((DOCKER_SWARM, OWN_CLUSTER), False, False, False),
+        ((DOCKER_SWARM, OWN_CLUSTER), False, False, True),
+        ((KUBERNETES,), False, False, False),
+        ((KUBERNETES,), False, True, False),
+        ((), False, False, False),
+    ]
+
+
+#: Options of `attach` that change no decision, or whose default is that of a simulation.
+AS_SIMULATED = """trial only_labelled return_wait allow shared docker kube read_only lease_namespace state_dir
+socket set plugin rebalance shadow regret_sample queue metrics metrics_cert metrics_key metrics_client_ca
+log_format log_level words line"""
+
+
+def test_the_manual_lists_each_default_that_differs():
+    section = PAGE.read_text().partition("## A simulation and a cluster")[2].partition("\n## ")[0]
+    rows = {row[0]: row[1:] for line in section.splitlines() if (row := line.strip("| ").split(" | "))}
+    for option in vars(parse("swarmlab attach")).keys() - set(AS_SIMULATED.split()):
+        assert f"`--{option.replace('_', '-')}`" in section
+    simulated, own = parse("swarmlab sim run").strategy or "spread", parse("swarmlab").strategy or "spread"
+    attached = Host.load(parse("swarmlab attach").strategy or None).strategy.name
+    assert rows["`--strategy`"] == [f"`{name}`" for name in (simulated, own, attached, attached)]
+    swarm, kubernetes = SwarmConfig(socket=Path()), KubernetesConfig(socket=Path())
+    assert (swarm.auto, kubernetes.auto, kubernetes.default_spread) == (False, False, True)
+    assert rows["moves after an update"][2].endswith(api.format_duration(swarm.rollback_time))
+    assert rows["longest call of your code"][0] == api.format_duration(OWN_FILES.decision)
+    assert rows["longest call of your code"][3].endswith(api.format_duration(kubernetes.deadline))
+    assert rows["a failed node's tasks are replaced after"][0] == api.format_duration(LOST_AFTER)
+
+
+def run_ab(*words):
+    return run_command(["ab", "--candidate", "rebalance", "--jobs", "1", "-q", *words])
+
+
+def test_each_report_ends_with_the_command():
+    write_inventory("c.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+    folder = "/mnt/<b>```&"
+    files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
+    done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
+    command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
+    assert done.lines[-2] == f"    {command}"
+    assert parse(command).shared == [folder]
+    assert f"````sh\n{command}\n````" in Path("report.markdown").read_text()
+    assert f"<code>{html.escape(command)}</code>" in Path("report.html").read_text()
+    [found] = json.loads(Path("report.json").read_text())["comparisons"][0]["winner_commands"]
+    assert (found["cluster"], found["commands"], found["needs"]) == ("kubernetes", [command], done.lines[-1:])
+
+
+def test_the_baseline_wins_if_the_candidate_is_worse():
+    Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 4}}}")
+    result = compare("app.yml", "2x1cpu/1GiB", candidate="binpack", metrics="imbalance_tasks", seeds=6)
+    assert result.verdict == "worse"
+    assert result.winner[0] == "A Docker Swarm already places tasks as spread does."
+    assert result.winner[-1].strip() == "swarmlab --strategy spread"
+
+
+@pytest.mark.parametrize(
+    ("service", "flag"),
+    [
+        ({}, "--candidate-set rebalancer.allow=one-replica"),
+        ({"deploy": {"replicas": 2}, "volumes": ["/mnt/nfs:/data"]}, "--candidate-set rebalancer.shared=/mnt/nfs"),
+    ],
+)
+def test_the_flag_of_a_standstill_ends_it(service, flag):
+    count = service.get("deploy", {}).get("replicas", 1)
+    Path("app.yml").write_text("services: " + json.dumps({name: {"image": name, **service} for name in "abcd"}))
+    tasks = {task: 0.1 for name in "abcd" for task in replicas(f"app_{name}", range(1, count + 1))}
+    write_log("node-1.txt", tasks, range(8))
+    write_log("node-2.txt", {}, range(8))
+    words = ["--workload", "app.yml + node-1.txt + node-2.txt", "--cluster", "2x1cpu/1GiB", "--seeds", "1"]
+    done = run_ab(*words)
+    assert f"rebalance moved no task. At the end of seed 1, node-2 stays empty: {flag} would bring" in done.out
+    assert done.out.count("stays empty") == 1
+    assert "rebalance moves " in run_ab(*words, *flag.split()).out.replace(f" {flag.split()[1]}", "")
+
+
+@pytest.mark.parametrize(
+    ("note", "wanted"),
+    [
+        ("--shared or a label names storage", "--candidate-set rebalancer.shared=PATH or a label names storage"),
+        ("the setting shared names storage", "--candidate-set rebalancer.shared=PATH names storage"),
+        ("rebalance does with --set usage=on", "rebalance does with --candidate-set usage=on"),
+    ],
+)
+def test_notes_get_the_flags_of_ab(note, wanted):
+    assert to_flags_of_ab(note, "--candidate-set") == wanted
+
+
+def test_a_verdict_same_says_why():
+    Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 4}}}")
+    idle = compare("app.yml", "2x1cpu/1GiB", candidate="rebalance", seeds=6)
+    assert "it found no node that a move should refill or relieve. No machine failed" in idle.summary
+    assert not idle.winner
+    near = compare("app.yml", "3x1cpu/1GiB", candidate="least-allocated", metrics="imbalance_cpu", seeds=6)
+    assert near.verdict == "same"
+    assert "Each judged metric has the same mean in both arms, and no other placement was seen." in near.summary
