@@ -48,6 +48,14 @@ def test_a_strategy_that_only_places_gets_empty_nodes():
     assert (sorted(list_tasks(result)), result.notes[0][:29]) == ([0, 0, 6], "The start is an empty cluster")
 
 
+def test_one_sample_of_each_node_is_enough():
+    for node, containers in enumerate((replicas("shop_web", range(1, 7), 0.3), {}, {"encoder": 0.5}), 1):
+        write_log(f"node{node}", containers, [0], seconds=7 * node)
+    result = run_workload(LOGS, THREE, "rebalance")
+    assert list_tasks(result) == [2, 2, 2]
+    assert result.metrics["headroom_measured_cpu"] == pytest.approx(0.45, abs=0.01)
+
+
 def test_the_tasks_are_old():
     write_stack("restart_policy: {condition: on-failure}")  # Such a task may be a job until it has run for a day.
     assert run_workload(LOGS, THREE, "rebalance", parameters={"rebalancer.min-age": "12h"}).metrics["moves"] == 2

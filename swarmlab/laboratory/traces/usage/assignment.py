@@ -37,7 +37,7 @@ from swarmlab.laboratory.traces.trace import (
 from swarmlab.laboratory.traces.usage.aggregates import leave_out_aggregates
 from swarmlab.laboratory.traces.usage.checks import check_times
 from swarmlab.laboratory.traces.usage.coverage import UsageCoverage
-from swarmlab.laboratory.traces.usage.measured_time import keep_measured_time
+from swarmlab.laboratory.traces.usage.measured_time import align_snapshots, keep_measured_time
 from swarmlab.laboratory.traces.usage.nodes import Sighting, list_sightings, name_nodes, with_start
 from swarmlab.laboratory.traces.usage.owners import SeriesOwner, derive_owner, find_owners, tasks_by_name, to_valid_name
 from swarmlab.laboratory.traces.usage.samples import MISSED_SAMPLES, SeriesName, UsageSamples
@@ -64,6 +64,7 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
     """
     # Only in tables of one's own does a later file overrule an earlier one.
     files = name_nodes(sorted(files, key=lambda file: api.natural_sort_key(str(file.table.path) * file.is_complete)))
+    files = align_snapshots(files)
     report, source = SkippedRows(), join_names(str(file.table.path) for file in files)
     tasks = tasks_by_name(trace, frozenset(written or ())) if trace else {}
     for file in files:

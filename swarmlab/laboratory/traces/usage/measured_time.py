@@ -22,6 +22,16 @@ _REGULAR = 0.75
 _ALWAYS = np.array([[-2 * LONGEST], [2 * LONGEST]], np.int64)
 
 
+def align_snapshots(files: Sequence[UsageSamples]) -> Sequence[UsageSamples]:
+    """Return logs of nodes with one sample each as of the same time, since nobody takes them all at once."""
+    if not all(file.node and len(file.rounds) <= 1 and not file.holds_values for file in files):
+        return files
+    first = min((file.rounds for file in files if len(file.rounds)), key=lambda rounds: int(rounds[0]), default=None)
+    if first is None:
+        return files
+    return [file._replace(at=np.full_like(file.at, first[0]), rounds=first) for file in files]
+
+
 def keep_measured_time(trace: Trace, files: Sequence[UsageSamples], start: int, report: SkippedRows) -> UsageCurves:
     """Return the usage of the trace from `start` on, which becomes 0, and without the time that was not measured.
 
