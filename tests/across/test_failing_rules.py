@@ -53,6 +53,16 @@ def test_misplaced_tasks_are_reported_and_moved_once_the_rule_works(failing):
     assert (set(cluster.running("tools")), cluster.run("violations").code) == ({"w1", "w2"}, 0)
 
 
+def test_a_leader_that_differs_from_the_policy_moves_nothing(swarm):
+    cluster = swarm("--strategy rebalance", workers=2)
+    cluster.type("service create --name web --replicas 4 nginx", "node update --availability drain w1")
+    cluster.cluster.host.differing_plugins = ("mine",)
+    cluster.type("node update --availability active w1")
+    cluster.pass_time("10m")
+    assert cluster.running("web") == {"w2": 4}
+    assert "the leader differs from the cluster in mine" in " ".join(cluster.run("rebalance plan").out.split())
+
+
 def test_a_digest_does_not_hide_an_image_from_a_rule(swarm, tmp_path):
     rule = "def swarmlab_filter(task, node):\n    return task.image != 'redis:7' or node.name == 'w2'"
     (tmp_path / "mine.py").write_text(f"from swarmlab.plugin import hookimpl\n@hookimpl\n{rule}\n")

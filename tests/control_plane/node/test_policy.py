@@ -128,6 +128,16 @@ def test_a_report_has_the_code_that_is_loaded(load, tmp_path):
     assert describe(wanted, own) == ""
 
 
+def test_a_leader_with_another_copy_of_a_file_says_so_until_it_is_restored(load, tmp_path):
+    own = load(**FLAGS)
+    wanted = own.policy
+    for text, differing in ((f"{FILTER}# changed", ("night",)), (FILTER, ())):
+        (tmp_path / "night.py").write_text(text)
+        own.reload(lambda: reload_plugins(own.host).names)
+        own.follow(wanted)
+        assert own.host.differing_plugins == own.host.lacking_rules == differing
+
+
 def test_the_parameters_of_a_file_stay_on_their_manager(load, tmp_path):
     (tmp_path / "mine.py").write_text(
         "from swarmlab.plugin import Strategy\nclass Mine(Strategy):\n name = 'mine'\n"
