@@ -40,6 +40,15 @@ LEFT_OUT = {
         "needs a registry with that name; tests/fleet/test_image_versions.py has one on the loopback",
     ),
     **dict.fromkeys(("swarmlab plugin reload", "swarmlab doctor"), "tests/fleet/test_policy_and_data.py types them"),
+    **dict.fromkeys(
+        (
+            "swarmlab node drain",
+            "swarmlab service ps db",
+            "swarmlab service update --give-up",
+            "swarmlab service update --data-node",
+        ),
+        "tests/across/test_data_nodes.py types them",
+    ),
     "apt install ": "needs Debian's registry; the hosts have the packages of the machine that runs the tests",
     "/opt/swarmlab/bin/pip install .": "needs PyPI; a link to the swarmlab under test takes its place",
     "systemctl ": "needs systemd; ManualMachine reads the installed unit file, and starts and stops the node process",

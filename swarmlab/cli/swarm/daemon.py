@@ -1,6 +1,7 @@
 """`daemon`: the node process in the foreground."""
 
 import argparse
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -32,15 +33,20 @@ async def daemon(options: argparse.Namespace) -> int:
     stop = stop_event()
     async with Daemon(config) as process:
         freeze_gc()
-        print(f"swarmlab: node process of {config.state_dir}, socket {process.socket}", flush=True)
+        _announce(f"node process of {config.state_dir}, socket {process.socket}")
         if process.docker_api is not None:
-            print(f"swarmlab: for the docker command: export DOCKER_HOST={process.docker_api.address}", flush=True)
+            _announce(f"for the docker command: export DOCKER_HOST={process.docker_api.address}")
         if process.metrics is not None:
-            print(f"swarmlab: metrics {process.metrics.url}/metrics", flush=True)
+            _announce(f"metrics {process.metrics.url}/metrics")
         await stop.wait()
         process.prepare_restart()
-    print("swarmlab: stopped", flush=True)
+    _announce("stopped")
     return Exit.OK
+
+
+def _announce(text: str) -> None:
+    with suppress(OSError):  # The output may be a log on a full disk, which the node reports itself.
+        print(f"swarmlab: {text}", flush=True)
 
 
 def daemon_config(options: argparse.Namespace) -> "DaemonConfig":

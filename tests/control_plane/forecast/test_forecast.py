@@ -35,6 +35,7 @@ from swarmlab.api import (
 )
 from swarmlab.control_plane.forecast import DecisionState, compute_forecasts
 from swarmlab.plugin import Decision, Host, hookimpl
+from swarmlab.scheduling.moves import PROMISE_EXTENSION
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 Rows = list[tuple[str, str, str, int]]
@@ -104,8 +105,15 @@ def test_tasks_of_a_drained_or_lost_node_move_to_the_others() -> None:
         assert rows(forecast_of(harness, what).shifts) == [("web", "n0", "n1", 1)]
 
 
-def test_a_note_names_the_local_data_of_moved_tasks() -> None:
+def test_a_replica_waits_for_the_node_with_its_volume() -> None:
     db = a_service("db", 1, mounts=[Mount(type=MountType.VOLUME, source="db", target="/data")])
+    harness = idle_cluster([a_node("n0"), a_node("n1")], web(), [db, a_task("d", db, node="n0")])
+    [unplaced] = forecast_of(harness, WhatIf(failed=(NodeId("n0"),))).unplaced
+    assert unplaced.reason == "it waits for its volume db on host-n0, which is down"
+
+
+def test_a_note_names_the_local_data_of_moved_tasks() -> None:
+    db = a_service("db", 1, mounts=[Mount(type=MountType.BIND, source="/srv/db", target="/data")])
     harness = idle_cluster([a_node("n0"), a_node("n1")], web(), [db, a_task("d", db, node="n0")])
     notes = [
         [note for note in forecast_of(harness, WhatIf(failed=(NodeId(node),))).notes if "data" in note]
@@ -291,8 +299,16 @@ def test_an_update_that_no_node_can_take_is_reported(action: FailureAction, orde
     assert "no suitable node" in unplaced.reason
     word = "rolled back" if action is FailureAction.ROLLBACK else "paused"
     assert any(note.startswith(f"web: the update is {word}") for note in found.notes)
-    outage = order is UpdateOrder.STOP_FIRST and action is FailureAction.ROLLBACK
-    assert any("none of its tasks runs" in note for note in found.notes) == outage
+    assert not any("none of its tasks runs" in note for note in found.notes), "the old tasks go on"
+
+
+def test_in_a_docker_swarm_such_an_update_stops_the_tasks() -> None:
+    harness = idle_cluster([a_node("n0"), a_node("n1")], web(2))
+    harness.create(PROMISE_EXTENSION)
+    spec = harness.view.service(ServiceId("web")).spec  # type: ignore[union-attr]
+    task = replace(spec.task, placement=Placement(constraints=("node.labels.disk==nvme",)))
+    other = replace(spec, task=task, update=UpdateConfig(failure_action=FailureAction.ROLLBACK))
+    assert any("none of its tasks runs" in note for note in forecast_of(harness, WhatIf(specs=(other,))).notes)
 
 
 def test_an_update_that_succeeds_has_no_notes() -> None:

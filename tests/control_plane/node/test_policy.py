@@ -78,7 +78,7 @@ def test_a_manager_follows_all_but_the_files_that_it_was_not_given(load, own_fil
     )
     assert (host.registry.sources.rebalance_parameters, host.hooks.options["zone.every"]) == ({"slack": "0.1"}, True)
     assert [*host.hooks.plugins] == ["affinity", "zone", *["night"] * len(own_files), "easy"]
-    assert host.lacking_rules == (() if own_files else ("night",))
+    assert host.lacking_rules == ("night",), "it lacks the file, or the option that belongs to it"
     own.follow(own.policy)
     assert (host.strategy.name, host.hooks.queues, host.lacking_rules) == ("spread", (), ())
 

@@ -39,7 +39,7 @@ def test_every_series_follows_the_rules() -> None:
 
 
 def test_values_of_labels_match_the_code() -> None:
-    assert set(get_args(PendingCode)) == {*REASONS, "plugin", "gang", "strategy", "queued", "turn"}
+    assert set(get_args(PendingCode)) == {*REASONS, "data", "plugin", "gang", "strategy", "queued", "turn"}
     assert (*ORDER, *MoveRules.ON_DEMAND) == catalogue.TRIGGERS
     hooks = {name.removeprefix("swarmlab_") for name in vars(hookspecs) if name.startswith("swarmlab_")}
     methods = {name for name, member in vars(Strategy).items() if inspect.isfunction(member) and name[0] != "_"}
