@@ -154,8 +154,8 @@ def read_objects(
         report.note(f"{path}: other kinds are passed over: {kinds}")
     if foreign:
         report.doubt(
-            f"{path}: the pods of {join_names(sorted(foreign))} are left out, since only an operator can create them; "
-            "write them as Deployments, or export the running pods"
+            f"{path}: the pods of {join_names(sorted(foreign))} are left out, wanted: one of the kinds "
+            f"{', '.join(CONTROLLERS[:4])} of Kubernetes itself, or an export of the running pods"
         )
     seen.report(path, report)
     return found
@@ -231,5 +231,8 @@ def _add_declared(item: _FileObject, found: KubernetesObjects) -> None:
                 )
         if not controller.spec.template.spec.containers:
             raise api.InvalidSpec(f"{item.file}: {item.title} has no containers, wanted: a whole manifest, not a patch")
+        for volume in controller.spec.template.spec.volumes:
+            if not isinstance(volume.get("name"), str):
+                raise api.InvalidSpec(f"{item.file}: {item.title}: a volume is {volume!r:.60}, wanted: one with a name")
         unknown = [str(key) for key in _find(item.fields, "spec", "template", "spec") if key not in SPEC_FIELDS]
         found.unknown_fields.update(dict.fromkeys(unknown, controller.pod_count))

@@ -267,6 +267,7 @@ WEB = yaml.safe_dump(a_controller("Deployment web"))
         ({"a.yaml": WEB.replace("web", "${NAME}")}, "a.yaml", r"'\$\{NAME\}', wanted: a name"),
         ({"a.yaml": WEB + "  replicas: -1"}, "a.yaml", r"Deployment web: Expected `int` >= 0 - at `\$.spec.replicas`"),
         ({"a.yaml": WEB + "  replicas: 2000000000"}, "a.yaml", "2,000,000,000 pods, wanted: at most"),
+        ({"a.yaml": WEB + "      volumes: [{name: []}]"}, "a.yaml", "a volume is .*, wanted: one with a name"),
         ({"a.yaml": WEB.split("spec:")[0]}, "a.yaml", "Deployment web has no containers"),
         ({"a.yaml": WEB.split("spec:")[0].replace("Deployment", "Service")}, "a.yaml", "no node and no pod.*1 Service"),
         (
