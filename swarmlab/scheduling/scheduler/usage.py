@@ -164,6 +164,9 @@ def add_up_usage(
         own[task.id] = TaskUsage(*need)
     series = np.where(np.isnan(series), amounts, series)
     of_nodes = np.array([[np.bincount(nodes, row, len(table)) for row in rows] for rows in series])
+    if history.source == "workload" and is_fresh:
+        # A simulation has the other containers of a node under the node's id.
+        of_nodes = of_nodes + np.nan_to_num(history.read_slots(np.array(table.ids, np.bytes_), now, window))
     sums[:] = _to_percentiles(of_nodes, np.full(sums.shape, len(series)), percentile)
     return found
 

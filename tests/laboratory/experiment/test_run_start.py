@@ -92,6 +92,11 @@ def test_other_containers_load_their_node_while_it_is_up_and_are_no_tasks():
     assert run_workload(LOGS, "csv:.").metrics["overloaded_time"] == pytest.approx(1 / 6, abs=0.001)
 
 
+def test_strategies_see_the_load_of_other_containers():
+    write_log("node3", {"encoder": 1.9})
+    assert run_workload(LOGS, THREE, "rebalance").metrics["overloaded_time"] == 0
+
+
 def test_pods_stay_on_a_cordoned_node_and_keep_their_devices():
     pods = [to_pod(f"web-5d8f7c9b6-{letter * 5}", "a") for letter in "bcd"]
     trainers = [to_pod(name, node, "", **{"nvidia.com/gpu": "1"}) for name, node in (("one", "b"), ("two", ""))]

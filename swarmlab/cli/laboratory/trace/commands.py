@@ -213,9 +213,10 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     trace = _open(options)
     number: int = trace.about.get("left_out", 0)
     has_losses = write is not write_json and any(kind.rules for kind in trace.kinds)
-    _report(
-        trace, ["Tables lack the modes, preferences, ports and mounts of services; a .json file has them"] * has_losses
-    )
+    notes = ["Tables lack the modes, preferences, ports and mounts of services; a .json file has them"] * has_losses
+    if write is not write_json and trace.start:
+        notes.append("Tables lack the present nodes of tasks, and other containers; a .json file has them")
+    _report(trace, notes)
     if strict and number:
         raise InvalidInput(f"rows that cannot be read: {number:,}; nothing was written because of --strict")
     try:
