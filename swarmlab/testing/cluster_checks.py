@@ -14,6 +14,7 @@ from swarmlab.plugin import Catalog, ClusterView, Group, Host, Move
 from swarmlab.plugin.hosting.hook_implementations import require_hooks
 from swarmlab.plugin.hosting.loading import load_plugin, load_strategy_class, with_offers
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.scheduling.facts.data_nodes import find_lasting_data
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
@@ -167,7 +168,8 @@ def _plan_is_apply(subject: StrategyUnderTest, case: AnyCase) -> str:
     groups, view = subject.find_groups(case)
     assert isinstance(view, SchedulerView), "a view of the harness"
     pending = PendingTasks(view.snapshot.tasks()).for_round()
-    if pending.preassigned or pending.returning:
+    has_data = any(find_lasting_data(batch.tasks[0].spec) for batch in pending.unassigned)
+    if pending.preassigned or pending.successors or has_data:
         return ""  # A round gives these tasks their nodes before the plan, which so has another cluster.
     parts, _ = plan_with_gangs(sorted(groups, key=lambda group: -group.priority), view, host)
     expected, planned = view, Counter[tuple[str, str]]()

@@ -23,7 +23,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     read_shared_storage,
     remembers_data,
 )
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, may_be_running, tasks_at
 from swarmlab.scheduling.moves import is_move
 
 #: Kind of the resources.
@@ -156,7 +156,19 @@ class ServiceData:
         """Return where the data of the replica lies; None if it has none yet. The node may be gone."""
         if not self.sources:
             return None
-        return load_replica_data(self._view, self._service, slot).find_home(self.sources) or self._inherit(slot)
+        record = load_replica_data(self._view, self._service, slot)
+        home = record.find_home(self.sources)
+        if home is not None and self._view.node(home.node) is not None:
+            return home
+        return self._find_unreported(record) or home or self._inherit(slot)
+
+    def _find_unreported(self, record: ReplicaData) -> DataHome | None:
+        """Return the node of a task that may have started, although its node has not reported that yet."""
+        for task in reversed(tasks_at(self._view, SlotKey(self._service.id, record.slot))):
+            if created_at(task) > record.since and may_be_running(self._view, task):
+                nodes = dict.fromkeys(find_lasting_data(task.spec), (task.node_id,))
+                return replace(record, nodes=nodes).find_home(self.sources)
+        return None
 
     def is_misplaced(self, task: api.Task) -> bool:
         """Return whether the operator has named another node for the data of the task, since it got its node."""

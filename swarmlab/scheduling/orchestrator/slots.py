@@ -127,7 +127,7 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     stopping = [other for other in others if _is_stopping(other, view)]
     if not stopping:
         return earliest
-    since, timeout = created, OLD_TASK_TIMEOUT
+    since, timeout = created, int(OLD_TASK_TIMEOUT)
     if any(is_move(each) and is_stop_first(each) for each in slot):
         timeout += MOVE_TIMEOUT + api.stop_grace_period(task.spec)
     elif REPLACES in task.annotations.labels:

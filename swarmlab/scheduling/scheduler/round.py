@@ -141,6 +141,8 @@ class SchedulingRound:
         #: {successor without a node: the group and the node of its predecessor, which counts until then}
         self._leaving: dict[api.TaskId, tuple[Group, int]] = {}
         self._blocked: list[BlockedSuccessor] = []
+        #: Room on their nodes for the tasks that wait for their data. Only others with data there may take it.
+        self._held: list[tuple[Group, int]] = []
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
 
@@ -205,6 +207,7 @@ class SchedulingRound:
                 name = batch.id if len(batch.tasks) == 1 else f"{batch.id}/{task.id}"
                 singles.append((TaskBatch(name, (task,), (task.id,)), data, data.find_home(task.slot)))
         decided = {one.names[0] for one, _, home in singles if home and self._return_to_data(one, home, pending_tasks)}
+        self._count_on_nodes(self._held, 1)
         #: Services of which a new replica has found no node without the volume of another one.
         crowded: set[api.ServiceId] = set()
         for one, data, home in singles:
@@ -254,7 +257,7 @@ class SchedulingRound:
         elif may_hold_room(self._view, group, place):
             amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
             held = self._view.register_group(replace(group, id=f"held:{task.id}", reservation=amounts))
-            self._count_on_nodes([(held, place)], 1)
+            self._held.append((held, place))
         return True
 
     def _await_data(self, group: Group, task: api.Task, text: str, pending_tasks: PendingTasks) -> None:
