@@ -25,7 +25,7 @@ from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, ch
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, load_installed, queue_specs
 from swarmlab.plugin.hosting.registry import MOVER
 from swarmlab.plugin.hosting.validation import constructor_parameters
-from swarmlab.plugin.move_rules import split_list
+from swarmlab.plugin.move_rules import MoveRules, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
 
@@ -59,8 +59,8 @@ class WorkloadOrigin(NamedTuple):
     has_usage: bool
     #: Whether its pods were simulated without the default spreading of Kubernetes.
     lacks_default_spread: bool
-    #: Whether machines fail while a replica has data on its node.
-    may_lose_data: bool
+    #: The volumes and folders that replicas have on their nodes, if machines fail.
+    local_data: tuple[str, ...]
 
 
 class _LiveArm(NamedTuple):
@@ -85,7 +85,7 @@ def find_origin(trace: Trace) -> WorkloadOrigin:
     elif form in ("docker", "swarm") or any(STACK_LABEL in kind.labels for kind in trace.kinds):
         clusters = DOCKER_SWARM, OWN_CLUSTER
     lacks_spread = KUBERNETES in clusters and _lacks_default_spread(trace)
-    return WorkloadOrigin(clusters, trace.usage is not None, lacks_spread, _may_lose_data(trace))
+    return WorkloadOrigin(clusters, trace.usage is not None, lacks_spread, tuple(_list_local_data(trace)))
 
 
 def _lacks_default_spread(trace: Trace) -> bool:
@@ -94,11 +94,14 @@ def _lacks_default_spread(trace: Trace) -> bool:
     return bool(replicated) and not any(DEFAULT_SPREAD in kind.labels for kind in replicated)
 
 
-def _may_lose_data(trace: Trace) -> bool:
+def _list_local_data(trace: Trace) -> Iterator[str]:
     if not any(event.event == "stop" and event.at for event in trace.events):
-        return False
-    tasks = (kind.rules.task for kind in trace.kinds if kind.rules and not is_global(kind))
-    return any(data.is_local and data.is_writable and data.source for task in tasks for data in find_mounted_data(task))
+        return
+    for kind in trace.kinds:
+        shared = split_list(kind.labels.get(MoveRules.SHARED, ""))
+        for data in find_mounted_data(kind.rules.task) if kind.rules and not is_global(kind) else ():
+            if data.is_local and data.is_writable and data.source and not is_below(data.source, shared):
+                yield data.source
 
 
 def write_commands(
@@ -125,7 +128,9 @@ def write_commands(
     for cluster in origin.clusters:
         if cluster == OWN_CLUSTER:
             commands, needs = _write_for_own_cluster(live)
-            needs += [_WAITS_FOR_DATA] * origin.may_lose_data
+            shared = split_list(live.settings.get("shared", ""))
+            if not all(is_below(source, shared) for source in origin.local_data):
+                needs.append(_WAITS_FOR_DATA)
         elif cluster == KUBERNETES:
             commands, needs = _write_for_kubernetes(arm, live, origin)
         else:

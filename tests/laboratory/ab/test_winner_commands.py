@@ -37,7 +37,7 @@ def in_folder(tmp_path, monkeypatch):
 
 
 def write(cluster, strategy="rebalance", *, has_usage=False, has_moved=True, **fields):
-    origin = WorkloadOrigin((cluster,), has_usage, lacks_default_spread=False, may_lose_data=False)
+    origin = WorkloadOrigin((cluster,), has_usage, lacks_default_spread=False, local_data=("/srv/db",))
     [found] = write_commands(Arm(name="new", strategy=strategy, **fields), SETTING, origin, has_moved=has_moved)
     return found
 
@@ -131,17 +131,22 @@ def test_a_gain_without_moves_is_not_promised_for_a_docker_swarm():
     assert "is lost" not in " ".join(write(DOCKER_SWARM).needs)
 
 
+def test_the_own_cluster_waits_for_data_that_is_not_shared():
+    assert "waits for a failed node" in write(OWN_CLUSTER).needs[0]
+    assert "waits" not in " ".join(write(OWN_CLUSTER, parameters={"rebalancer.shared": "/srv"}).needs)
+
+
 def test_the_origin_of_a_workload():
     Path("db.yml").write_text("services: {db: {image: db, volumes: ['/srv/db:/data']}}")
     write_inventory("pods.json", to_node("a"), to_pod("web-1", "a"))
     failing = "db.yml | machines:2x1cpu/1GiB | failures:mtbf=1h"
     texts = "db.yml", failing, "pods.json", "pods.json?default-spread=false", "services:count=2"
     assert [tuple(find_origin(open_trace(text))) for text in texts] == [
-        ((DOCKER_SWARM, OWN_CLUSTER), False, False, False),
-        ((DOCKER_SWARM, OWN_CLUSTER), False, False, True),
-        ((KUBERNETES,), False, False, False),
-        ((KUBERNETES,), False, True, False),
-        ((), False, False, False),
+        ((DOCKER_SWARM, OWN_CLUSTER), False, False, ()),
+        ((DOCKER_SWARM, OWN_CLUSTER), False, False, ("/srv/db",)),
+        ((KUBERNETES,), False, False, ()),
+        ((KUBERNETES,), False, True, ()),
+        ((), False, False, ()),
     ]
 
 
