@@ -269,12 +269,12 @@ MOVE_TO = "swarmlab.move.to"
 MOVE_REASON = "swarmlab.move.reason"
 #: When the old task began to run, in nanoseconds since 1970.
 MOVE_SINCE = "swarmlab.move.since"
-#: Label of the new task of an update or a drain: the task that runs until this one can take over.
-REPLACES = "swarmlab.replaces"
-#: Label of the new task of a move, an update or a drain, if it starts only after the old one has stopped.
+#: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
 MOVE_ORDER = "swarmlab.move.order"
-#: Label of the new task of such a move: the old task stops before the new one has a place.
 MOVE_RELEASES = "swarmlab.move.releases"
+#: Labels of the new task of an update or a drain: the task that runs until this one can take over, and the order if
+#: it is stop-first. A manager of swarmlab 0.6.0 would take a task with `MOVE_ORDER` for that of a move.
+REPLACES, REPLACES_ORDER = "swarmlab.replaces", "swarmlab.replaces.order"
 #: Label for `Move.goes_ahead`.
 MOVE_AHEAD = "swarmlab.move.ahead"
 
@@ -307,7 +307,8 @@ def shares_room(new: api.Task, old: api.Task) -> bool:
 
 def is_stop_first(task: api.Task) -> bool:
     """Return whether the task is prepared while its predecessor runs, and starts after that has stopped."""
-    return task.annotations.labels.get(MOVE_ORDER) == STOP_FIRST
+    labels = task.annotations.labels
+    return STOP_FIRST in (labels.get(MOVE_ORDER), labels.get(REPLACES_ORDER))
 
 
 def running_since(task: api.Task) -> api.Instant | None:

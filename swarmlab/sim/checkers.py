@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.framework.store import Committed, Snapshot
 
 _PAUSED = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
-_REPLACES, _ORDER = "swarmlab.replaces", "swarmlab.move.order"
+_REPLACES, _ORDER = "swarmlab.replaces", "swarmlab.replaces.order"
 
 
 def check_commit(event: Committed, *, synchronous: bool = True) -> None:

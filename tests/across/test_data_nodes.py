@@ -240,3 +240,64 @@ def test_a_gang_is_replaced_whole_or_not_at_all(swarm):
 
 def test_starting_first_on_local_data_gets_a_warning(crowded):
     assert "stop-first" in crowded(VOLUME).run("service update --update-order start-first db").err
+
+
+def test_room_is_not_held_against_a_replica_whose_data_is_there_too(swarm):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 2 postgres", "service scale db=0")
+    cluster.type("service create --name small --mount type=volume,source=keys,target=/data --reserve-cpu 1 redis")
+    cluster.type("service create --name big --reserve-cpu 3 nginx", "service scale db=1")
+    cluster.type("service update --image better small")
+    assert [task.spec.container.image for task in cluster.tasks("small")] == ["better"]
+
+
+def test_scaling_down_keeps_the_first_replica(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type("service scale db=2", "service scale db=1")
+    assert cluster.running("db") == {"w1": 1}
+    cluster.type("service scale db=2", "node drain w1", "service scale db=1", "node update --availability active w1")
+    assert cluster.running("db") == {"w1": 1}
+
+
+@pytest.mark.parametrize(
+    ("flags", "update"),
+    [
+        ("", f"{VOLUME.replace('--mount', '--mount-add')},readonly"),
+        ("--update-order start-first --publish mode=host,published=80,target=80", ""),
+    ],
+)
+def test_an_update_ends_on_the_node_of_the_data(crowded, flags, update):
+    cluster = crowded(f"{VOLUME} {flags}")
+    cluster.type(f"service update --image better {update} db")
+    assert cluster.running("db") == {"w1": 1}
+    assert cluster.tasks("db")[0].spec.container.image == "better"
+
+
+def test_replicas_that_a_scaling_has_removed_are_no_excuse_for_sharing(swarm):
+    cluster = swarm()
+    cluster.type(f"service create --name db {VOLUME} --replicas 3 postgres", "service scale db=4", "service scale db=3")
+    cluster.type("node rm --force w3")
+    assert cluster.running("db") == {"w1": 1, "w2": 1}
+
+
+def test_a_gang_gets_a_volume_for_each_replica(swarm):
+    cluster = swarm("--plugin gang --strategy binpack")
+    cluster.type(f"service create --name db --replicas 3 {VOLUME} --label swarmlab.gang=true postgres")
+    assert cluster.running("db") == {"w1": 1, "w2": 1, "w3": 1}
+
+
+def test_replicas_with_volumes_keep_their_turn(swarm):
+    cluster = swarm(workers=1)
+    cluster.type("node update --availability pause w1")
+    cluster.type("service create --name high --label swarmlab.priority=9 --reserve-cpu 3 nginx")
+    cluster.type(f"service create --name low {VOLUME} --replicas 2 --reserve-cpu 3 nginx")
+    cluster.type("node update --availability active w1")
+    assert (cluster.running("high"), cluster.running("low")) == ({"w1": 1}, {})
+
+
+def test_no_room_is_made_elsewhere_for_a_replica_that_waits_for_its_data(crowded):
+    cluster = crowded(f"{VOLUME} --reserve-cpu 3", "rebalance set make-room=true")
+    cluster.type("node drain w1", "service create --name web --replicas 2 --reserve-cpu 2 nginx")
+    before = cluster.tasks("web")
+    cluster.pass_time("20m")
+    assert cluster.tasks("web") == before

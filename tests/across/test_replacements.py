@@ -90,3 +90,22 @@ def test_a_forced_update_spreads_the_tasks(swarm, parallelism):
     cluster.pass_time("10s")
     cluster.type("service update --force web")
     assert cluster.running("web") == {"w1": 2, "w2": 2, "w3": 2}
+
+
+@pytest.mark.parametrize("flag", ["--replicas-max-per-node 1", "--label swarmlab.affinity.apart=service!=web"])
+def test_a_successor_that_needs_the_device_takes_the_place_of_its_slot(swarm, flag):
+    cluster = swarm(workers=0)
+    cluster.in_server(lambda: cluster.add_worker("w1", "card=first"))
+    cluster.type(f"service create --name web {flag} --generic-resource card=1 nginx")
+    cluster.type("service update --image better web")
+    assert [task.spec.container.image for task in cluster.tasks("web")] == ["better"]
+
+
+def test_an_update_goes_on_if_the_node_of_a_waiting_successor_is_drained(swarm):
+    cluster = swarm()
+    cluster.model("db", "better", prepare="25s")
+    cluster.type("service create --name db --mount type=volume,source=rows,target=/data --replicas 3 postgres")
+    [first] = [api.name_of(cluster.view.node(task.node_id)) for task in cluster.tasks("db") if task.slot == 1]
+    cluster.type(f"node update --availability pause {first}", "service update --image better db", f"node drain {first}")
+    cluster.pass_time("3m")
+    assert [task.spec.container.image for task in cluster.tasks("db")] == ["better"] * 2

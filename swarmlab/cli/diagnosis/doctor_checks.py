@@ -336,10 +336,8 @@ def _data(facts: ClusterFacts) -> CheckResult:
     names = {node.id: api.node_name(node) for node in facts.nodes}
     problems = []
     for task in sorted(filter(waits_for_data, facts.tasks), key=slot_name):
-        ways_out = "; ".join(describe_ways_out(task.service_annotations.name, task.slot))
-        problems.append(
-            problem(f"{slot_name(task)}: {task.status.err}", f"make that possible, or: {ways_out}", severe=True)
-        )
+        ways_out = "; ".join(describe_ways_out(task.service_annotations.name, task.slot, task.status.err))
+        problems.append(problem(f"{slot_name(task)}: {task.status.err}", ways_out, severe=True))
     waiting: dict[str, list[str]] = defaultdict(list)
     filled = {(task.service_id, task.slot) for task in facts.tasks if is_live(task)}
     for service, record, home in list_bound_replicas(facts.services, facts.resources):

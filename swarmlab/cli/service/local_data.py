@@ -14,6 +14,7 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.data_nodes import (
     RETURN_TO_DATA,
+    WAITS_FOR_ROOM,
     DataHome,
     describe_ways_out,
     find_binding_data,
@@ -43,7 +44,7 @@ def list_bound_replicas(services: Iterable[api.Service], resources: Sequence[api
     by_name, shared = {api.name_of(service).lower(): service for service in services}, _find_shared(resources)
     for record in sorted(filter(None, map(to_replica_data, resources)), key=lambda each: (each.service, each.slot)):
         service = by_name.get(record.service.lower())
-        if service is not None and (home := record.find_home(find_binding_data(service.spec, shared))):
+        if service is not None and (home := record.find_home(find_binding_data(service.spec, shared, record.nodes))):
             yield BoundReplica(service, record, home)
 
 
@@ -117,7 +118,8 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
     if (await client.status()).attached:
         raise api.Unsupported("a Docker Swarm does not return replicas to their data; use a constraint there")
     resources = await client.list_resources()
-    data = find_binding_data(service.spec, _find_shared(resources))
+    bound = [*list_bound_replicas([service], resources)]
+    data = find_binding_data(service.spec, _find_shared(resources), {each.home.source for each in bound})
     if not data:
         raise api.Precondition(
             f"service {name} returns to no data, wanted: a replicated service that writes to a volume or a folder "
@@ -131,14 +133,16 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
         resource = stored.get(empty.name.lower())
         if not own and resource is None and service.spec.replicated and 0 < service.spec.replicated.replicas < slot:
             raise api.NotFound(f"service {name} has no replica {slot}; 'swarmlab service ps {name}' lists them")
-        if node == GIVEN_UP and not any(map(waits_for_data, own)):
+        if node == GIVEN_UP and not any(
+            waits_for_data(task) and not task.status.err.startswith(WAITS_FOR_ROOM) for task in own
+        ):
             raise api.Precondition(
                 f"{empty.name} does not wait for its data; --data-node {slot}=NODE starts it on another node"
             )
         record = (to_replica_data(resource) or empty).with_tasks(own)
         changes.append((resource, record, record.with_choice(data, node, own)))
     names = {node.id: api.node_name(node) for node in await client.list_nodes()}
-    others = [each for each in list_bound_replicas([service], resources) if each.record.slot not in choices]
+    others = [each for each in bound if each.record.slot not in choices]
     for resource, before, after in changes:
         await _store(client, resource, after)
         home, node = before.find_home(data), choices[after.slot]

@@ -19,7 +19,8 @@ from swarmlab.framework.metrics.quality import imbalance, percentile
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
-from swarmlab.scheduling.facts.replica_data import DATA_KIND
+from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data, to_replica_data
+from swarmlab.scheduling.facts.task_states import created_at
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservations
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
@@ -217,7 +218,10 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
     new, old = change.object, change.old
     if (pod := repeat_pod(change, target)) is not None:
         yield pod
-    if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind in (RUN_TIMES_KIND, DATA_KIND)):
+    if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind == RUN_TIMES_KIND):
+        return
+    if isinstance(new, api.Resource) and new.kind == DATA_KIND:
+        yield from _repeat_data_choice(new, old, after, target)
         return
     if isinstance(new, api.Resource) and new.id == REBALANCER_STATE:
         yield from repeat_settings(before, after, target)
@@ -234,6 +238,25 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
     changed = _with_request(new, old, present)
     if changed is not None and changed != present:
         yield api.Update(changed)
+
+
+def _repeat_data_choice(
+    new: api.Resource, old: api.StoreObject | None, after: Snapshot, target: Snapshot
+) -> Iterator[api.Action]:
+    """Repeat the operator's choice of a node for a replica's data. The other cluster follows its own tasks itself."""
+    record, before = to_replica_data(new), to_replica_data(old if isinstance(old, api.Resource) else None)
+    service = after.by_name(api.Service, record.service) if record is not None else None
+    stored = target.resource(DATA_KIND, new.annotations.name)
+    if record is None or before is None or service is None or stored is None or record.nodes == before.nodes:
+        return
+    node = next(iter(record.nodes.values()))[0]
+    if not any(
+        task.node_id == node and created_at(task) == record.since for task in after.tasks_in(service.id, record.slot)
+    ):
+        sources = [source for source, nodes in record.nodes.items() if nodes == (node,)]
+        own = load_replica_data(target, service, record.slot)
+        chosen = own.with_choice(sources, node, target.tasks_in(service.id, record.slot))
+        yield api.Update(replace(stored, payload=chosen.to_payload()))
 
 
 def _to_request(new: api.StoreObject) -> api.StoreObject:

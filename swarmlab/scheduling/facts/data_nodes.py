@@ -1,6 +1,6 @@
 """The data that binds a replica to its node, and how long the replica waits for that node."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from posixpath import normpath
 from typing import Any, NamedTuple
 
@@ -22,6 +22,8 @@ RETURN_TO_DATA = "swarmlab.return-to-data"
 FOLLOWS_DOCKER = "swarmlab.follows-docker"
 #: Beginning of the error of a task that waits because of local data.
 WAITS_FOR = "it waits for "
+#: The same if its own data is no longer awaited.
+WAITS_FOR_ROOM = f"{WAITS_FOR}a node without the "
 
 
 class DataHome(NamedTuple):
@@ -108,29 +110,41 @@ def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
     return to_shared_storage(view.get(api.Resource, REBALANCER_STATE))
 
 
-def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = ()) -> dict[str, bool]:
+def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = (), written: Container[str] = ()) -> dict[str, bool]:
     """Return the volumes and folders that a task writes, and that the next one finds only on the same node.
 
-    Each comes with `DataHome.is_certain`.
+    Each comes with `DataHome.is_certain`. `written`: those that earlier tasks have written count even if it only reads.
     """
     found: dict[str, bool] = {}
     for mount in find_mounted_data(spec):
-        is_lasting = mount.is_local and mount.is_writable and mount.source and ".Task." not in mount.template
-        if is_lasting and not is_below(mount.source, shared):
+        is_lasting = mount.is_local and mount.source and ".Task." not in mount.template
+        if (
+            is_lasting
+            and (mount.is_writable or normpath(mount.source) in written)
+            and not is_below(mount.source, shared)
+        ):
             found[normpath(mount.source)] = mount.is_plain_volume
     return found
 
 
-def find_binding_data(spec: api.ServiceSpec, shared: Iterable[str] = ()) -> dict[str, bool]:
+def find_binding_data(
+    spec: api.ServiceSpec, shared: Iterable[str] = (), written: Container[str] = ()
+) -> dict[str, bool]:
     """Return the part of `find_lasting_data` to which the replicas of a service return. `shared`: the setting."""
     if spec.replicated is None or _read_return(spec) is False:
         return {}
-    return find_lasting_data(spec.task, (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, ""))))
+    shared = (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, "")))
+    return find_lasting_data(spec.task, shared, written)
 
 
 def waits_for_data(task: api.Task) -> bool:
     """Return whether the scheduler has left the task pending because of local data."""
     return waits_for_room(task) and task.status.err.startswith(WAITS_FOR)
+
+
+def waits_for_any_node(task: api.Task) -> bool:
+    """Return whether room on some node would let the task start."""
+    return waits_for_room(task) and not task.status.err.startswith(WAITS_FOR)
 
 
 def describe_unready(node: api.Node) -> str:
@@ -140,9 +154,10 @@ def describe_unready(node: api.Node) -> str:
     return {api.Availability.PAUSE: "paused", api.Availability.DRAIN: "drained"}.get(node.spec.availability, "")
 
 
-def describe_ways_out(service: str, slot: int) -> tuple[str, str]:
-    """Return what the operator can do about a replica that waits because of local data."""
+def describe_ways_out(service: str, slot: int, error: str = "") -> tuple[str, str]:
+    """Return what the operator can do about a replica that waits because of local data, with this error."""
+    first = f"'swarmlab service update --give-up-data {slot} {service}' starts it elsewhere, without that data"
     return (
-        f"'swarmlab service update --give-up-data {slot} {service}' starts it elsewhere, without that data",
+        "add a node" if error.startswith(WAITS_FOR_ROOM) else first,
         f"'swarmlab service update --data-node {slot}=NODE {service}' starts it on a node of your choice",
     )

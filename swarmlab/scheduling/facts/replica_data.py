@@ -5,7 +5,7 @@ SERVICE.SLOT, so it outlives tasks and services. The `DataKeeper` writes it a mo
 readers add what the tasks of the slot show since, and never depend on that moment.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 
 import msgspec
@@ -23,6 +23,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     read_shared_storage,
     remembers_data,
 )
+from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, may_be_running, tasks_at
 from swarmlab.scheduling.moves import is_move
 
@@ -119,11 +120,16 @@ def to_replica_data(resource: api.Resource | None) -> ReplicaData | None:
     """Return the content of a resource; None if it has another kind, or a client has made it invalid."""
     if resource is None or resource.kind != DATA_KIND or resource.payload is None:
         return None
+    return _decode(resource.annotations.name, resource.payload.value)
+
+
+@lru_cache(1 << 14)
+def _decode(name: str, payload: bytes) -> ReplicaData | None:
     try:
-        record = msgspec.json.decode(resource.payload.value, type=ReplicaData)
+        record = msgspec.json.decode(payload, type=ReplicaData)
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None  # The keeper writes it again from the tasks.
-    is_valid = all(record.nodes.values()) and record.name.lower() == resource.annotations.name.lower()
+    is_valid = all(record.nodes.values()) and record.name.lower() == name.lower()
     return record if is_valid else None
 
 
@@ -134,13 +140,20 @@ def load_replica_data(view: Snapshot, service: api.Service, slot: int) -> Replic
     return stored.with_tasks(tasks_at(view, SlotKey(service.id, slot)))
 
 
-@lru_cache(1)
-def _index_by_source(resources: ObjectTable[api.Resource]) -> Mapping[str, Sequence[ReplicaData]]:
-    found: dict[str, list[ReplicaData]] = {}
-    for record in filter(None, map(to_replica_data, resources.rows())):
-        for source in record.nodes:
-            found.setdefault(source, []).append(record)
-    return found
+class _RecordIndex:
+    """All records of one version of the store."""
+
+    def __init__(self, resources: ObjectTable[api.Resource]) -> None:
+        self.by_source: dict[str, list[ReplicaData]] = {}
+        #: The names of services are in lower case.
+        self.by_service: dict[str, list[ReplicaData]] = {}
+        for record in filter(None, map(to_replica_data, resources.rows())):
+            self.by_service.setdefault(record.service.lower(), []).append(record)
+            for source in record.nodes:
+                self.by_source.setdefault(source, []).append(record)
+
+
+_index_records = lru_cache(1)(_RecordIndex)
 
 
 class ServiceData:
@@ -148,9 +161,23 @@ class ServiceData:
 
     def __init__(self, view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> None:
         self._view, self._service, self._spec = view, service, spec
-        has_data = bool(find_lasting_data(spec.task)) and remembers_data(view, spec)
         #: As from `find_binding_data`; empty if the replicas may run anywhere.
-        self.sources = find_binding_data(spec, read_shared_storage(view)) if has_data else {}
+        self.sources: Mapping[str, bool] = {}
+        mounts = [mount for mount in find_mounted_data(spec.task) if mount.is_local]
+        if mounts and remembers_data(view, spec):
+            only_reads = not all(mount.is_writable for mount in mounts)
+            written = {source for record in self._records for source in record.nodes} if only_reads else set()
+            self.sources = find_binding_data(spec, read_shared_storage(view), written)
+
+    @cached_property
+    def _records(self) -> Sequence[ReplicaData]:
+        return _index_records(self._view.table(api.Resource)).by_service.get(api.name_of(self._service).lower(), ())
+
+    @cached_property
+    def slots(self) -> Collection[int]:
+        """The slots whose data is on a node, also those that a scaling has removed."""
+        homes = ((each.slot, each.find_home(self.sources)) for each in (self._records if self.sources else ()))
+        return {slot for slot, home in homes if home is not None and self._view.node(home.node) is not None}
 
     def find_home(self, slot: int) -> DataHome | None:
         """Return where the data of the replica lies; None if it has none yet. The node may be gone."""
@@ -160,7 +187,7 @@ class ServiceData:
         home = record.find_home(self.sources)
         if home is not None and self._view.node(home.node) is not None:
             return home
-        return self._find_unreported(record) or home or self._inherit(slot)
+        return self._find_unreported(record) or home or self._inherited.get(slot)
 
     def _find_unreported(self, record: ReplicaData) -> DataHome | None:
         """Return the node of a task that may have started, although its node has not reported that yet."""
@@ -195,28 +222,28 @@ class ServiceData:
     @cached_property
     def common_nodes(self) -> Mapping[int, api.NodeId]:
         """{slot: the node with its data in `common_volume`}, also of slots that a scaling has removed."""
-        name = api.name_of(self._service).lower()
-        records = _index_by_source(self._view.table(api.Resource)).get(self.common_volume, ())
-        return {each.slot: each.nodes[self.common_volume][0] for each in records if each.service.lower() == name}
+        volume = self.common_volume
+        return {each.slot: each.nodes[volume][0] for each in self._records if volume in each.nodes}
 
-    def _inherit(self, slot: int) -> DataHome | None:
-        """Return the volume of that name which a removed service has left, if the constraints allow its node."""
-        index = _index_by_source(self._view.table(api.Resource))
+    @cached_property
+    def _inherited(self) -> Mapping[int, DataHome]:
+        """By slot, the volume of that name which a removed service has left on a node that the constraints allow."""
+        found: dict[int, DataHome] = {}
         for source in (name for name, is_certain in self.sources.items() if is_certain and ".Service." not in name):
             left: list[ReplicaData] = []
             in_use: set[api.NodeId] = set()
-            for record in index.get(source, ()):
-                if self._view.by_name(api.Service, record.service) is not None:
-                    in_use.add(record.nodes[source][0])
-                elif record.slot == slot:
+            for record in _index_records(self._view.table(api.Resource)).by_source.get(source, ()):
+                if self._view.by_name(api.Service, record.service) is None:
                     left.append(record)
+                elif ".Task.Slot" not in source:
+                    in_use.add(record.nodes[source][0])
             # One that the keeper has not marked yet was removed last.
             left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
             for record in left:
                 node = self._view.node(record.nodes[source][0])
                 if node is not None and node.id not in in_use and self.meets_constraints(node):
-                    return DataHome(node.id, source, is_certain=True)
-        return None
+                    found.setdefault(record.slot, DataHome(node.id, source, is_certain=True))
+        return found
 
     def meets_constraints(self, node: api.Node) -> bool:
         """Return whether the node meets the constraints of the spec."""

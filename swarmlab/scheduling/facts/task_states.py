@@ -95,6 +95,18 @@ def is_overlay_attachment(task: api.Task) -> bool:
     return task.spec.attachment is not None and bool(task.networks) and api.is_own_overlay(task.networks[0].network)
 
 
+def host_ports(endpoint: api.Endpoint | None) -> tuple[tuple[str, int], ...]:
+    """Return the (protocol, port) pairs that the task uses on its host."""
+    if endpoint is None:
+        return ()
+    requested = endpoint.spec.ports if endpoint.spec is not None else ()
+    return tuple(
+        (port.protocol.name.lower(), port.published_port)
+        for port in endpoint.ports or requested
+        if port.publish_mode == api.PublishMode.HOST and port.published_port
+    )
+
+
 def waits_for_room(task: api.Task) -> bool:
     """Return whether the scheduler has found no node for the task."""
     return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)

@@ -95,12 +95,16 @@ class ReplicatedOrchestrator(Orchestrator):
         kept = sorted(active)
         items: list[ProposalItem[SlotKey]] = []
         if len(kept) > wanted:
-            kept = choose_slots_to_keep(
-                {number: _without_new_move_task(tasks) for number, tasks in active.items()}, wanted, context.find_branch
-            )
+            if context.data.sources:
+                kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
+            else:
+                serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
+                kept = choose_slots_to_keep(serving, wanted, context.find_branch)
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
-        new = list(islice(free_slot_numbers(active), min(missing, MOST_NEW_TASKS)))
+        new = list(
+            islice(free_slot_numbers(active, context.data.slots if missing else ()), min(missing, MOST_NEW_TASKS))
+        )
         if missing > len(new):
             self._services.add(context.service.id)
         left = set(slots) - set(kept) - set(new)
@@ -322,12 +326,13 @@ def choose_slots_to_keep(
     return sorted([*placed, *(number for number in order if number not in paths)][:count])
 
 
-def free_slot_numbers(taken: Collection[int]) -> Iterator[int]:
-    """Yield the free numbers from 1 on, ascending, without end."""
+def free_slot_numbers(taken: Collection[int], with_data: Collection[int] = ()) -> Iterator[int]:
+    """Yield the free numbers from 1 on, ascending, without end. Those with data on a node come first."""
+    yield from (number for number in sorted(with_data) if number not in taken)
     number = 0
     while True:
         number += 1
-        if number not in taken:
+        if number not in taken and number not in with_data:
             yield number
 
 

@@ -22,11 +22,12 @@ from swarmlab.scheduling.facts.task_states import (
     created_at,
     ended_at,
     has_stopped,
+    host_ports,
     is_live,
     newest_task,
     node_is_lost,
 )
-from swarmlab.scheduling.moves import MOVE_ORDER, MOVE_TIMEOUT, REPLACES, STOP_FIRST, is_move, is_stop_first
+from swarmlab.scheduling.moves import MOVE_TIMEOUT, REPLACES, REPLACES_ORDER, STOP_FIRST, is_move, is_stop_first
 
 #: How long a replacement waits for the old task to stop. Source: SwarmKit `restart.go`.
 OLD_TASK_TIMEOUT = api.MINUTE
@@ -328,9 +329,11 @@ class ServiceContext:
 
     def new_successor(self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False) -> api.Task:
         """Return a task that is prepared while the old one runs. A restart has to wait for its delay."""
-        if self.start_first and not self.data.is_misplaced(old):
+        # At its data, it needs the node of the old task, and so that task's ports.
+        must_wait = self.data.is_misplaced(old) or bool(self.data.sources and host_ports(old.endpoint))
+        if self.start_first and not must_wait:
             return self.new_task(ids, key, api.TaskState.READY if is_restart else None, {REPLACES: old.id})
-        return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, MOVE_ORDER: STOP_FIRST})
+        return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})
 
     def is_dirty(self, task: api.Task) -> bool:
         """Return whether the task differs from the spec of the service.

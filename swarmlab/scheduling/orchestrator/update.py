@@ -27,8 +27,8 @@ from swarmlab.scheduling.facts.task_states import (
     tasks_at,
     waits_for_room,
 )
-from swarmlab.scheduling.moves import REPLACES
-from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown
+from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown, must_leave_node
 
 #: Time for a new task to run, in addition to the monitor time, before it counts as failed.
 UPDATE_TIMEOUT = api.Duration(10 * api.MINUTE)
@@ -146,7 +146,7 @@ class Rollout:
             if self._failed_before(first):
                 self._fail(first.id)
             last = mine[-1]
-            if self._may_park(last, tasks):
+            if self._may_park(last, tasks, context.view):
                 self._running_since.setdefault(last.id, None)
                 self._parked.add(last.id)
             elif last.status.state < api.TaskState.RUNNING and is_live(last):
@@ -154,10 +154,12 @@ class Rollout:
             elif last.status.state == api.TaskState.RUNNING:
                 self._end(key, ended_at(last))
 
-    def _may_park(self, task: api.Task, slot: Sequence[api.Task]) -> bool:
-        """Return whether the new task waits for a node in place of one that did not run either."""
-        is_alone = REPLACES not in task.annotations.labels and sum(map(is_live, slot)) == 1
-        return self._passes_waiting and waits_for_room(task) and is_alone
+    def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
+        """Return whether the new task waits for a node, and the update has stopped no running task for it."""
+        if not (self._passes_waiting and waits_for_room(task)) or sum(map(is_live, slot)) > 1:
+            return False
+        old = view.task(predecessor_of(task))
+        return old is None or must_leave_node(view, old)
 
     def _failed_before(self, task: api.Task) -> bool:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
@@ -181,9 +183,9 @@ class Rollout:
             self._begin(key, task)
             return True
         state = task.status.state
-        if is_active and task.status.err and self._may_park(task, tasks_at(view, key)):
-            del self._active[key]
-            self._parked.add(task.id)
+        new = view.task(self._active[key]) if key in self._active else None
+        if new is not None and new.status.err and self._may_park(new, tasks_at(view, key), view):
+            self._parked.add(self._active.pop(key))
             return True
         if task.id in self._parked and (task.node_id or not is_live(task)):
             self._parked.remove(task.id)
@@ -285,7 +287,7 @@ class Rollout:
         if status.state not in IN_PROGRESS:
             return None
         if self.is_finished(now):
-            return RolloutDecision(with_update_completed(service, now), stops=True)
+            return RolloutDecision(with_update_completed(service, now, len(self._failures)), stops=True)
         if status.started_at is None:
             return RolloutDecision(replace(service, update_status=replace(status, started_at=now)), stops=False)
         return None
@@ -372,11 +374,13 @@ def _started(service: api.Service, now: api.Instant) -> api.Service:
     return replace(service, update_status=status)
 
 
-def with_update_completed(service: api.Service, now: api.Instant) -> api.Service:
-    """Return the service with its update or rollback marked as completed."""
+def with_update_completed(service: api.Service, now: api.Instant, failures: int = 0) -> api.Service:
+    """Return the service with its update or rollback marked as completed. `failures`: new tasks that have failed."""
     status = service.update_status
     assert status is not None
     state, message = api.UpdateState.COMPLETED, "update completed"
     if status.state == api.UpdateState.ROLLBACK_STARTED:
         state, message = api.UpdateState.ROLLBACK_COMPLETED, "rollback completed"
+    if failures:
+        message += f", but {failures} of its new tasks failed"
     return replace(service, update_status=replace(status, state=state, message=message, completed_at=now))

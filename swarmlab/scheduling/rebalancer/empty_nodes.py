@@ -16,8 +16,8 @@ from swarmlab.formats.kubernetes.rules import to_label_name
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes, is_node_bound
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Host, Move
+from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
 from swarmlab.scheduling.facts.node_availability import shown_availability
-from swarmlab.scheduling.facts.task_states import waits_for_room
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
 from swarmlab.scheduling.rebalancer.guards.hard_rules import list_parted
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
@@ -246,7 +246,7 @@ def _write_spare_notes(results: Sequence[api.RebalanceNode], view: SchedulerView
     guests = {task.service_id for node in snapshot.nodes() for task in find_guests(snapshot, node)} & services.keys()
     if names := to_names(each for each in sorted(guests) if not view.group_of(each).reservation.memory_bytes):
         yield f"only reservations count, and these reserve no memory: {names}"
-    if names := to_names(task.service_id for task in snapshot.tasks() if waits_for_room(task)):
+    if names := to_names(task.service_id for task in snapshot.tasks() if waits_for_any_node(task)):
         yield f"no room is kept for the tasks that wait: {names}"
 
 

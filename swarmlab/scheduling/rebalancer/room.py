@@ -11,7 +11,7 @@ from swarmlab.framework.component import Effect
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer
-from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import to_trial_records
 from swarmlab.scheduling.rebalancer.plan_timing import MAX_SETTLE_PERIODS, RebalancerTimer
@@ -40,7 +40,7 @@ class RoomRequest(NamedTuple):
 
 def find_waiting(view: Snapshot, host: Host, services: Iterable[api.ServiceId] = ()) -> list[RoomRequest]:
     """Return the tasks that wait for room, by service or gang: those of `services` and their gangs, by default all."""
-    counts = Counter(task.service_id for task in view.tasks() if waits_for_room(task))
+    counts = Counter(task.service_id for task in view.tasks() if waits_for_any_node(task))
     wanted = frozenset(services) or counts.keys()
     found: dict[str, RoomRequest] = {}
     for each in sorted(counts):
@@ -105,7 +105,7 @@ class RoomPlans:
 
     def is_new(self, task: api.Task) -> bool:
         """Return whether the task waits for room, and its service had no turn yet."""
-        return waits_for_room(task) and task.service_id not in self._tried
+        return waits_for_any_node(task) and task.service_id not in self._tried
 
     def plan_soon(self, now: api.Instant) -> Iterator[Effect]:
         return self._set_timer(api.after(now, self._settle))
@@ -132,7 +132,7 @@ class RoomPlans:
         else:
             times = [api.after(now, settings.drift), *(max(at, soon) for at in self._movable_at)]
             self._tried, self._movable_at = set(), []
-            if any(map(waits_for_room, term.view.tasks())):
+            if any(map(waits_for_any_node, term.view.tasks())):
                 yield from self._set_timer(min(times))
 
     def _plan(self, waiting: RoomRequest, now: api.Instant, next_turn: api.Instant) -> Iterator[Effect]:

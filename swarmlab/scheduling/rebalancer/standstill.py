@@ -10,7 +10,8 @@ from swarmlab import api
 from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.nodes import OVERLOADED
-from swarmlab.scheduling.facts.task_states import is_live, waits_for_room
+from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
+from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule, find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, VettingContext
@@ -115,7 +116,7 @@ class StandstillNotes:
 
     def _write_waiting(self) -> Iterator[str]:
         view = self._view
-        waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_room(task)} & view.services.keys()
+        waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_any_node(task)} & view.services.keys()
         for group in map(view.group_of, sorted(waiting)[:MOST_WAITING]):
             if move := self._find_freeing_move(group):
                 other = view.services[move.service].name

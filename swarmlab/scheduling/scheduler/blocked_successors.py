@@ -1,7 +1,8 @@
-"""Successors of a stop-first update that get a node only if old tasks stop before they are prepared.
+"""Successors that get a node only if old tasks stop before they are prepared.
 
 A successor may use the CPUs, the memory and the ports of its own predecessor, since it starts only after that has
 stopped. That is not enough if it needs the devices of the predecessor, or if two services exchange their places.
+A start-first task is among them if the node with its data has no room for both tasks.
 """
 
 from collections.abc import Sequence

@@ -48,16 +48,16 @@ def describe_wait(view: SchedulerView, group: Group, home: DataHome, node: api.N
     return f"{start}, which refuses it ({'; '.join(reasons.values())})"
 
 
-def refuse_other_volumes(view: SchedulerView, data: ServiceData, task: api.Task) -> Refusals:
-    """Return the nodes on which another replica has, or is about to have, the volume that all replicas mount."""
-    mask = view.nodes.tasks_of(task.service_id) > 0
-    for slot, node in data.common_nodes.items():
-        if slot != task.slot and (place := view.nodes.index(node)) is not None:
+def refuse_other_volumes(view: SchedulerView, data: ServiceData) -> Refusals:
+    """Return the nodes on which a replica has its data in the volume that all replicas mount."""
+    mask = np.zeros(len(view.nodes), np.bool_)
+    for node in filter(None, data.common_nodes.values()):
+        if (place := view.table.base.node_rows.index.get(node)) is not None:
             mask[place] = True
-    return Refusals(read_only(np.asarray(mask)), f"volume {data.common_volume} of another replica", plugin=DATA)
+    return Refusals(read_only(mask), f"volume {data.common_volume} of another replica", plugin=DATA)
 
 
-def shares_volumes(data: ServiceData) -> bool:
-    """Return whether some replicas use one volume together already, as those of a web server may."""
-    nodes = [node for node in data.common_nodes.values() if node]
+def shares_volumes(data: ServiceData, tasks: Sequence[api.Task]) -> bool:
+    """Return whether some replicas with these tasks use one volume together, as those of a web server may."""
+    nodes = [node for slot in {task.slot for task in tasks if is_active(task)} if (node := data.common_nodes.get(slot))]
     return len(set(nodes)) < len(nodes)

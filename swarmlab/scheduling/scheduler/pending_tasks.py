@@ -33,12 +33,14 @@ class TaskBatch(api.Value, frozen=True):
     tasks: tuple[api.Task, ...]
     #: Their ids, read while the tasks are in the cache of the processor. Later, in a large round, it takes much longer.
     names: tuple[api.TaskId, ...]
+    #: Each needs a node without another task of its service.
+    is_apart: bool = False
 
     def split(self, count: int) -> tuple["TaskBatch", "TaskBatch"]:
         """Return the oldest `count` tasks, and the others."""
         return (
-            TaskBatch(self.id, self.tasks[:count], self.names[:count]),
-            TaskBatch(self.id, self.tasks[count:], self.names[count:]),
+            TaskBatch(self.id, self.tasks[:count], self.names[:count], self.is_apart),
+            TaskBatch(self.id, self.tasks[count:], self.names[count:], self.is_apart),
         )
 
     def without(self, names: Container[api.TaskId]) -> "TaskBatch":

@@ -37,7 +37,7 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
-from swarmlab.scheduling.facts.data_nodes import WAITS_FOR, DataHome, find_longest_wait
+from swarmlab.scheduling.facts.data_nodes import WAITS_FOR_ROOM, DataHome, find_longest_wait
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.facts.task_states import UNCHECKED, created_at
 from swarmlab.scheduling.moves import (
@@ -140,8 +140,12 @@ class SchedulingRound:
         self._displaced: dict[api.TaskId, dict[str, str]] = {}
         #: {successor without a node: the group and the node of its predecessor, which counts until then}
         self._leaving: dict[api.TaskId, tuple[Group, int]] = {}
+        #: Groups that the recorded round has not decided, in a round that repeats it.
+        self._put_off: Collection[str] = ()
         self._blocked: list[BlockedSuccessor] = []
-        #: Room on their nodes for the tasks that wait for their data. Only others with data there may take it.
+        #: {id of a batch: its data}, if its tasks would use the volume of another replica on some nodes.
+        self._rivals: dict[str, ServiceData] = {}
+        #: Room on their nodes for the tasks that wait for their data. Only a task that was there may take it.
         self._held: list[tuple[Group, int]] = []
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
@@ -160,24 +164,25 @@ class SchedulingRound:
         unassigned, preassigned, moving, ending, successors = pending_tasks.for_round(changed)
         for task in ending:
             self._end_task(task)
+        self._put_off = deferred
         self._leaving = dict(self._find_leaving())
         self._count_on_nodes(self._leaving.values(), 1)
         for batch in preassigned:
             with self._in_place_of(batch.tasks if self._leaving else ()):
                 self._confirm(batch, pending_tasks)
-        unassigned = self._place_singles(unassigned, successors, deferred, pending_tasks)
+        unassigned = self._place_singles(unassigned, successors, pending_tasks)
         for old in find_tasks_to_stop(self._view, self._blocked):
             self.actions.append((api.Update(replace(old, desired_state=api.TaskState.SHUTDOWN)),))
         if self._host.hooks.queues:
             unassigned = [
                 batch for batch in unassigned if not job_of(batch.tasks[0]) and batch.tasks[0].job_iteration is None
             ]
-        offers: Iterable[list[TaskBatch]] = [[batch for batch in unassigned if batch.id not in deferred]]
+        offers: Iterable[list[TaskBatch]] = [unassigned]
         if backlog and shortcuts:
             backlog.add(unassigned, self._snapshot)
             offers = backlog.offer(shortcuts, lambda: self._view.table)
         # The reasons are those after all placements.
-        for unplaced in [unplaced for batches in offers for unplaced in self._place(batches, pending_tasks)]:
+        for unplaced in [unplaced for batches in offers for unplaced in self._place_apart(batches, pending_tasks)]:
             self._give_reason(unplaced, pending_tasks)
         self._count_on_nodes([self._leaving.pop(task.id) for task in moving if task.id in self._leaving], -1)
         for task in moving:
@@ -187,34 +192,29 @@ class SchedulingRound:
         self,
         batches: Sequence[TaskBatch],
         successors: Collection[api.TaskId],
-        deferred: Collection[str],
         pending_tasks: PendingTasks,
     ) -> list[TaskBatch]:
-        """Decide about the tasks with data on a node, and then about those that need a branch of their own.
-
-        Return the batches of all others.
-        """
-        singles: list[tuple[TaskBatch, ServiceData, DataHome | None]] = []
+        """Decide about the tasks with data on a node, and then about successors. Return the batches of the rest."""
+        singles: list[tuple[TaskBatch, DataHome | None]] = []
         for batch in batches:
             first, container = batch.tasks[0], batch.tasks[0].spec.container
             if not successors and not (container is not None and container.mounts):
                 continue
-            service = self._snapshot.service(first.service_id)
-            if service is None or self._lacks_gang(batch, service):
+            if (service := self._snapshot.service(first.service_id)) is None:
                 continue
             data = ServiceData(self._snapshot, service, replace(service.spec, task=first.spec))
-            for task in (task for task in batch.tasks if data.sources or task.id in successors):
-                name = batch.id if len(batch.tasks) == 1 else f"{batch.id}/{task.id}"
-                singles.append((TaskBatch(name, (task,), (task.id,)), data, data.find_home(task.slot)))
-        decided = {one.names[0] for one, _, home in singles if home and self._return_to_data(one, home, pending_tasks)}
-        self._count_on_nodes(self._held, 1)
-        #: Services of which a new replica has found no node without the volume of another one.
-        crowded: set[api.ServiceId] = set()
-        for one, data, home in singles:
-            if one.names[0] not in decided and (
-                one.id in deferred or self._place_single(one, data, crowded, pending_tasks, is_new=home is None)
-            ):
+            tasks = [task for task in batch.tasks if data.sources or task.id in successors]
+            names = [batch.id if len(batch.tasks) == 1 else f"{batch.id}/{task.id}" for task in tasks]
+            if data.has_rival_replicas:
+                self._rivals |= dict.fromkeys((batch.id, *names), data)
+            if tasks and not self._lacks_gang(batch, service):
+                for name, task in zip(names, tasks, strict=True):
+                    singles.append((TaskBatch(name, (task,), (task.id,)), data.find_home(task.slot)))
+        decided = {one.names[0] for one, home in singles if home and self._return_to_data(one, home, pending_tasks)}
+        for one in (one for one, _ in singles if one.names[0] in successors and one.names[0] not in decided):
+            if self._place_successor(one, pending_tasks):
                 decided.add(one.names[0])
+        self._count_on_nodes(self._held, 1)
         return [rest for batch in batches if (rest := batch.without(decided)).tasks] if decided else [*batches]
 
     def _lacks_gang(self, batch: TaskBatch, service: api.Service) -> bool:
@@ -264,47 +264,47 @@ class SchedulingRound:
         pending_tasks.set_codes([(task.id, DATA)])
         self._leave_pending(group, (task,), (text,), (api.Shortage(DATA, text, 0),), None)
 
-    def _place_single(
-        self,
-        one: TaskBatch,
-        data: ServiceData,
-        crowded: set[api.ServiceId],
-        pending_tasks: PendingTasks,
-        *,
-        is_new: bool,
-    ) -> bool:
-        """Decide about a successor, or a task that must avoid the volumes of other replicas. Return False for others.
-
-        A replica that has left its data shares a volume only if others do. A new one does if no other node is left.
-        """
+    def _place_successor(self, one: TaskBatch, pending_tasks: PendingTasks) -> bool:
+        """Decide about the new task of an update or a drain. Return False if it is planned with its gang."""
         task, group = one.tasks[0], self._to_group(one, pending_tasks)
         assert group is not None, "its service exists"
-        is_successor = task.id in self._leaving
-        if not is_successor and self._host.hooks.gangs and self._host.gang(group):
-            return False  # A gang is planned as a whole.
+        if task.id not in self._leaving and self._host.hooks.gangs and self._host.gang(group):
+            return False
         with self._in_place_of(one.tasks):
-            taken: list[Refusals] = []
-            if data.has_rival_replicas and not (is_new and task.service_id in crowded):
-                taken = [refuse_other_volumes(self._view, data, task)]
-                room = self._view.capacity(group)
-                if not room[~taken[0].mask].any():
-                    if room.any() and not is_new and not shares_volumes(data):
-                        self._await_data(group, task, f"{WAITS_FOR}a node without the {taken[0].reason}", pending_tasks)
-                        return True
-                    crowded.add(task.service_id)
-                    taken = []
-            if not taken and REPLACES not in task.annotations.labels:
-                return False
-            if is_successor and not self._view.capacity(group).any():
-                self._note_blocked(task, group, None)
-            with self.refusing(taken):
-                for unplaced in self._place([one], pending_tasks):
-                    self._give_reason(unplaced, pending_tasks)
+            for unplaced in self._place_apart([one], pending_tasks):
+                if is_stop_first(task) and not self._view.capacity(unplaced.group).any():
+                    self._note_blocked(task, unplaced.group, None)
+                self._give_reason(unplaced, pending_tasks)
         return True
+
+    def _place_apart(self, batches: Sequence[TaskBatch], pending_tasks: PendingTasks) -> list[UnplacedTasks]:
+        """Return `_place`, which gives replicas with a common volume a node each.
+
+        If no such node is left, new replicas share a volume. One that has left its data does so only if others do.
+        """
+        rivals = {batch.id: self._rivals[batch.id] for batch in batches if batch.id in self._rivals}
+        if not rivals:
+            return self._place(batches, pending_tasks)
+        taken = {name: [refuse_other_volumes(self._view, data)] for name, data in rivals.items()}
+        apart = [replace(each, id=f"{each.id}/apart", is_apart=True) if each.id in rivals else each for each in batches]
+        with self.refusing([], {f"{name}/apart": refusals for name, refusals in taken.items()}):
+            left = self._place(apart, pending_tasks)
+        sharing = []
+        for rest in (each.batch for each in left if each.batch.is_apart):
+            batch = replace(rest, id=rest.id.removesuffix("/apart"), is_apart=False)
+            displaced = [task for task in batch.tasks if task.id in self._displaced]
+            group = self._to_group(batch, pending_tasks) if displaced else None
+            is_open = group is not None and self._view.capacity(group).any()
+            if group and is_open and not shares_volumes(rivals[batch.id], self._snapshot.tasks_of(group.service)):
+                for task in displaced:
+                    self._await_data(group, task, WAITS_FOR_ROOM + taken[batch.id][0].reason, pending_tasks)
+                batch = batch.without(self._displaced)
+            sharing += [batch] if batch.tasks else []
+        return [*(each for each in left if not each.batch.is_apart), *self._place(sharing, pending_tasks)]
 
     def _note_blocked(self, task: api.Task, group: Group, place: int | None) -> None:
         old = self._snapshot.task(predecessor_of(task))
-        if old is not None and task.id in self._leaving and is_stop_first(task):
+        if old is not None and task.id in self._leaving:
             self._blocked.append(BlockedSuccessor(old, group, place))
 
     @contextmanager
@@ -353,9 +353,11 @@ class SchedulingRound:
         return self._view
 
     @contextmanager
-    def refusing(self, refusals: list[Refusals]) -> Iterator[None]:
-        """Make the decisions of the context without these nodes."""
-        with self._view.refusing(refusals) as view:
+    def refusing(
+        self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
+    ) -> Iterator[None]:
+        """Make the decisions of the context without these nodes. `by_group`: those that only one group must avoid."""
+        with self._view.refusing(refusals, by_group) as view:
             self._view = view
             yield
         self._view = self._view.without_tasks(())
@@ -409,7 +411,7 @@ class SchedulingRound:
             self._assign_all(group, placement, confirmed, np.array(places, np.int64), self._confirmed, None)
             self._add_record("confirmed", group, None, placement, len(refused))
         if refused:
-            for task, place in refused:
+            for task, place in (each for each in refused if is_stop_first(each[0])):
                 self._note_blocked(task, group, place)
             found = self._view.refusals(group)
             reasons = {place: _refusal_reason(found, place) for _, place in refused}
@@ -422,7 +424,7 @@ class SchedulingRound:
         """Have the strategies place all groups at once. Return the tasks that are left."""
         groups: dict[str, Group] = {}
         left: dict[str, TaskBatch] = {}
-        for batch in queue:
+        for batch in (batch for batch in queue if batch.id not in self._put_off):
             group = self._to_group(batch, pending_tasks)
             if group is not None:
                 groups[group.id], left[group.id] = group, batch
@@ -573,7 +575,8 @@ class SchedulingRound:
             for task in batch.tasks:
                 pending_tasks.remove(task.id)
             return None
-        return self._view.register_group(to_group(batch.id, first, service, len(batch.tasks)))
+        group = to_group(batch.id, first, service, len(batch.tasks))
+        return self._view.register_group(replace(group, max_replicas=1) if batch.is_apart else group)
 
     def _assign_all(
         self,

@@ -383,12 +383,18 @@ class SchedulerView(StepwiseView):
         return refused
 
     @contextmanager
-    def refusing(self, refusals: list[Refusals]) -> Iterator["SchedulerView"]:
-        """Yield a new branch on which these nodes take no task. Its branches are not valid after the context."""
+    def refusing(
+        self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
+    ) -> Iterator["SchedulerView"]:
+        """Yield a new branch on which these nodes take no task. Its branches are not valid after the context.
+
+        `by_group` has other refusals for single groups.
+        """
         root = self._root
         before = root.closed_nodes, root.has_filters
         outer = root.closed_nodes
-        self.close_nodes(lambda group: [*outer(group), *refusals] if outer else refusals)
+        own = by_group or {}
+        self.close_nodes(lambda group: [*(outer(group) if outer else ()), *own.get(group.id, refusals)])
         try:
             yield self.without_tasks(())
         finally:

@@ -29,6 +29,7 @@ from swarmlab.plugin import (
     family_asked,
 )
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
+from swarmlab.scheduling.facts.task_states import host_ports
 
 _NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()
@@ -154,18 +155,6 @@ def reservation_of(spec: api.TaskSpec) -> Reservation:
         if family:
             devices[family] = generic.pop(kind)
     return Reservation(cpus, memory, generic, devices)
-
-
-def host_ports(endpoint: api.Endpoint | None) -> tuple[tuple[str, int], ...]:
-    """Return the (protocol, port) pairs that the task uses on its host."""
-    if endpoint is None:
-        return ()
-    requested = endpoint.spec.ports if endpoint.spec is not None else ()
-    return tuple(
-        (port.protocol.name.lower(), port.published_port)
-        for port in endpoint.ports or requested
-        if port.publish_mode == api.PublishMode.HOST and port.published_port
-    )
 
 
 def has_cluster_volumes(spec: api.TaskSpec) -> bool:

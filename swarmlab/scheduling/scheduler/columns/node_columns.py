@@ -16,14 +16,13 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import FAILURES
 from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
 from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
-from swarmlab.scheduling.facts.task_states import SlotKey, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, host_ports, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
     Held,
     generic_supplies,
     held_units,
-    host_ports,
     is_active,
     merge_holdings,
     occupies_node,

@@ -229,7 +229,7 @@ def _explain_pending(
         return replace(
             _to_explanation(task, "forbidden", task.status.err),
             shortages=(api.Shortage(DATA, task.status.err, 0),),
-            suggestions=describe_ways_out(task.service_annotations.name, task.slot),
+            suggestions=describe_ways_out(task.service_annotations.name, task.slot, task.status.err),
         )
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
     old = view.snapshot.task(api.TaskId(task.annotations.labels.get(REPLACES, "")))
