@@ -8,10 +8,10 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.staying_pods import GATE as GATE
+from swarmlab.formats.kubernetes.staying_pods import SCHEDULER_NAME as SCHEDULER_NAME
 from swarmlab.framework.component import Effect, Event
 
-#: The scheduling gate of pods that ask for a hint, and the `schedulerName` of those that ask for a binding.
-GATE, SCHEDULER_NAME = "swarmlab.io/placement", "swarmlab"
 JSON, STRATEGIC_PATCH = "application/json", "application/strategic-merge-patch+json"
 
 

@@ -8,7 +8,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached.kubernetes.messages import GATE, SCHEDULER_NAME
+from swarmlab.attached.kubernetes.messages import GATE
 from swarmlab.attached.kubernetes.released_pods import (
     DELETION_COST,
     HASH,
@@ -19,36 +19,13 @@ from swarmlab.attached.kubernetes.released_pods import (
 )
 from swarmlab.formats.kubernetes.decoding import to_instant
 from swarmlab.formats.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition, Quantity
-from swarmlab.formats.kubernetes.pod_mounts import SAFE_TO_EVICT
+from swarmlab.formats.kubernetes.staying_pods import explain_owner, find_eviction_ban, find_objection, read_allowed
 from swarmlab.plugin import MoveRules
-from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
+from swarmlab.plugin.move_rules import NODE_ADDRESS
 
 #: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
 OwnerKey: TypeAlias = tuple[str, str]
 
-#: {kind of controller: why its pods stay}
-_KINDS = {
-    "": "it is a bare pod: no controller would create another",
-    "StatefulSet": "it belongs to a StatefulSet, which creates a new pod only after the old one is gone",
-    "DaemonSet": "it belongs to a DaemonSet, which has one pod on each of its nodes",
-    "Job": "it belongs to a Job, whose work would begin again",
-    "Node": "it is a static pod, which belongs to its node",
-}
-#: {annotation that forbids evictions: its values that do not}
-_NO_EVICTION = {
-    SAFE_TO_EVICT: ("true",),
-    "karpenter.sh/do-not-disrupt": ("false",),
-    "karpenter.sh/do-not-evict": ("false",),
-    "descheduler.alpha.kubernetes.io/prefer-no-eviction": (),
-}
-#: Kinds of volumes that each node can make again, or whose data the rules for mounts judge.
-_PORTABLE_VOLUMES = frozenset(
-    {"name", "configMap", "secret", "projected", "downwardAPI", "image", "gitRepo", "emptyDir", "hostPath", "nfs"}
-)
-_BOUND_BY_SWARMLAB = (
-    f"it has schedulerName {SCHEDULER_NAME}, but only pods that kube-scheduler binds are moved; to opt in, give its "
-    f"template the scheduling gate {GATE} instead"
-)
 #: The values of `MoveRules.STATEFUL` that keep no pod.
 STATELESS = ("false", "0", "no")
 _NOTHING: Mapping[str, str] = MappingProxyType({})
@@ -128,11 +105,11 @@ def to_facts(seen: Pod) -> PodFacts:
     metadata, owner = pod.metadata, pod.owner
     namespace = sys.intern(metadata.namespace)
     if owner.kind != "ReplicaSet":
-        why = _KINDS.get(owner.kind) or f"it belongs to a {owner.kind}, and only pods of Deployments are moved"
+        why = explain_owner(owner.kind)
         return PodFacts(uid=metadata.uid, name=metadata.name, namespace=namespace, objection=why)
     refusals = {each.type: each for each in pod.status.conditions if each.status == "False"}
     scheduled, ready = refusals.get("PodScheduled"), refusals.get("Ready")
-    objection, protection = _find_objection(pod), _find_eviction_ban(pod) or find_veto(pod)
+    objection, protection = find_objection(pod), find_eviction_ban(pod) or find_veto(pod)
     costs = {key: str(metadata.annotations[key]) for key in (SURPLUS, DELETION_COST) if key in metadata.annotations}
     return PodFacts(
         uid=metadata.uid,
@@ -141,7 +118,7 @@ def to_facts(seen: Pod) -> PodFacts:
         replica_set=sys.intern(owner.uid),
         objection=objection or protection,
         is_protected=bool(protection) and not objection,
-        can_leave_address=NODE_ADDRESS in _read_allowed(pod),
+        can_leave_address=NODE_ADDRESS in read_allowed(pod),
         version=metadata.resource_version,
         labels=metadata.labels,
         requests={each.name: each.resources.requests for each in pod.spec.containers},
@@ -173,43 +150,6 @@ def _has_restarted(pod: Pod) -> bool:
     sidecars = {each.name for each in pod.spec.init_containers if each.restart_policy == "Always"}
     lasting = (each for each in pod.status.init_container_statuses if each.name in sidecars)
     return any(each.restart_count for each in (*lasting, *pod.status.container_statuses))
-
-
-def _find_objection(pod: Pod) -> str:
-    """Return what in the pod's spec keeps it where it is; empty if nothing does."""
-    for volume in pod.spec.volumes:
-        if claim := volume.get("persistentVolumeClaim"):
-            return f"it has the claim {claim.get('claimName')}, whose volume may be tied to its node, or to one writer"
-        kind = next((key for key in volume if key not in _PORTABLE_VOLUMES), "")
-        if kind and not (kind == "csi" and volume[kind].get("readOnly")):
-            return f"its volume {volume.get('name')} is of the kind {kind}, whose data may not follow it"
-    if pod.spec.resource_claims:
-        return "it has a resource claim, whose devices may be on its node alone"
-    return _BOUND_BY_SWARMLAB if pod.spec.scheduler_name == SCHEDULER_NAME else _find_tie(pod)
-
-
-def _read_allowed(pod: Pod) -> tuple[str, ...]:
-    return split_list(str(pod.metadata.annotations.get(MoveRules.ALLOW, pod.metadata.labels.get(MoveRules.ALLOW, ""))))
-
-
-def _find_tie(pod: Pod) -> str:
-    """Return an address or a path that a new pod would not have, and that its service does not show."""
-    key, spec, allowed = MoveRules.ALLOW, pod.spec, _read_allowed(pod)
-    if spec.host_network and NODE_ADDRESS not in allowed:
-        return f"it is on the network of its host; in its pod template, {key}={NODE_ADDRESS} lets it move"
-    lasting = {each.get("name") for each in spec.volumes if "nfs" in each or "hostPath" in each}
-    paths = (each.sub_path_expr for one in spec.all_containers for each in one.volume_mounts if each.name in lasting)
-    if VOLUMES not in allowed and (path := next(filter(None, paths), "")):
-        return f"its subPathExpr {path} may differ in a new pod; in its pod template, {key}={VOLUMES} lets it move"
-    return ""
-
-
-def _find_eviction_ban(pod: Pod) -> str:
-    for key, harmless in _NO_EVICTION.items():
-        value = pod.metadata.annotations.get(key)
-        if value is not None and str(value).lower() not in harmless:
-            return f"it has the annotation {key}={value}"
-    return ""
 
 
 def find_veto(pod: Pod) -> str:

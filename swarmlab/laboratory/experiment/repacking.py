@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.objects import Expression
 from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
-from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, is_node_bound
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.plugin import Group, Host, Ints
@@ -70,6 +70,7 @@ class PackingEstimate:
             replace(to_group(f"repacked:{number}", tasks[0], snapshot.service(tasks[0].service_id), len(tasks)), job="")
             for number, tasks in enumerate(found.values())
         ]
+        self._groups = list(map(_without_default_spread, self._groups))
         cpus = sum(_size(node)[0] for node in self._nodes) or 1
         memory = sum(_size(node)[1] for node in self._nodes) or 1
         self._groups.sort(
@@ -161,6 +162,13 @@ class PackingEstimate:
                 for group in self._groups
             )
         )
+
+
+def _without_default_spread(group: Group) -> Group:
+    """Default spreading leaves no pod without a node, but has most strategies called for each single pod."""
+    if DEFAULT_SPREAD not in group.labels:
+        return group
+    return replace(group, labels={key: value for key, value in group.labels.items() if key != DEFAULT_SPREAD})
 
 
 def _needs_only_size(group: Group) -> bool:

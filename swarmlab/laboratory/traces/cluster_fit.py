@@ -39,7 +39,8 @@ def describe_missing_load(trace: Trace) -> str:
     if trace.usage:
         return "" if (trace.usage.amounts[0] > 0).any() else "the workload has no usage of CPU"
     if STACK_SERVICES in trace.about and not any(any(amounts(kind.resources).values()) for kind in trace.kinds):
-        return "the stack has neither usage nor reservations"
+        is_manifest = trace.about.get("format") == "kubernetes"
+        return f"{'the pods have' if is_manifest else 'the stack has'} neither usage nor reservations"
     return ""
 
 

@@ -35,6 +35,7 @@ from swarmlab.laboratory.traces.trace import (
     with_columns,
 )
 from swarmlab.laboratory.traces.usage_curves import join_curves
+from swarmlab.laboratory.traces.valid_services import with_valid_services
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.traces.usage.samples import UsageSamples
@@ -109,7 +110,7 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
             found = source if found is None else _join_sources(found, source)
         else:
             samples += source
-    found = _with_usage(found, samples)
+    found = with_valid_services(_with_usage(found, samples))
     found.about = {"text": text.strip(), "seed": seed, **found.about}
     if progress:
         progress(1.0)

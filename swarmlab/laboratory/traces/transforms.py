@@ -306,7 +306,8 @@ def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     label, until = settings["by"], settings["span"] or trace.span
     if not until and not len(trace):
         raise api.InvalidSpec("failures: the source has no tasks that set a duration, wanted: one such as span=24h")
-    if not until and (trace.lifetime == ENDLESS).all():
+    # The pods of an inventory arrive a second after those of its DaemonSets.
+    if not settings["span"] and until <= api.SECOND and (trace.lifetime == ENDLESS).all():
         until = DAY
     if (expected := len(trace.machines) * until // max(settings["mtbf"] + settings["mttr"], 1)) > _MOST_FAILURES:
         raise api.InvalidSpec(f"failures: about {expected:,}, wanted: at most {_MOST_FAILURES:,}; raise mtbf")

@@ -43,6 +43,10 @@ def test_the_services_of_a_table_run(tmp_path, rows, names):
     assert count_placed(str(file)) == len(rows)
 
 
+def test_the_services_of_a_generator_run():
+    assert count_placed("poisson:rate=1/s,tasks=2,cpu=0.5,max-per-node=1") == 2
+
+
 def test_only_a_kind_that_becomes_a_service_is_renamed(tmp_path):
     file = tmp_path / "tasks.csv"
     file.write_text("arrival,cpus,memory,max_replicas\n0,0.5,1GiB,1\n0,1.5,1GiB,\n")

@@ -16,7 +16,6 @@ from swarmlab.laboratory.traces.distributions import PortableRandom
 from swarmlab.laboratory.traces.log_times import LATEST_START
 from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name, read_text
 from swarmlab.laboratory.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
-from swarmlab.laboratory.traces.valid_services import with_valid_services
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
 FORMATS = {
@@ -207,7 +206,7 @@ def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trac
         InvalidSpec: The file is invalid, or has neither tasks nor machines, or the format has no settings.
     """
     found = find_reader(name).read(path, read_format_settings(path, name, settings), rng)
-    return with_valid_services(_count_from_start(_check_content(found, path, name)))
+    return _count_from_start(_check_content(found, path, name))
 
 
 def read_format_settings(path: Path, name: str, settings: str) -> TableSettings:

@@ -55,6 +55,7 @@ from swarmlab.laboratory.traces.trace import (
     deduplicate_names,
     factorize,
 )
+from swarmlab.laboratory.traces.valid_services import with_valid_services
 from swarmlab.plugin import parse_switch
 from swarmlab.scheduling.scheduler.columns.demand import reservations
 
@@ -103,11 +104,11 @@ def read_kubernetes(path: Path, options: Mapping[str, str] | None = None) -> Tra
     return trace
 
 
-def to_trace(documents: Iterable[Mapping[str, Any]], name: str, *, default_spread: bool = True) -> Trace:
+def to_trace(documents: Iterable[Mapping[str, Any]], name: str) -> Trace:
     """Return the trace of objects, or lists of objects, in memory. `name` stands for their file. Raises InvalidSpec."""
     report, path = SkippedRows(), Path(name)
     objects = read_objects(((path, document) for document in documents), path, report)
-    return _to_trace(objects, name, report, default_spread=default_spread)
+    return with_valid_services(_to_trace(objects, name, report, default_spread=True))
 
 
 def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, default_spread: bool) -> Trace:
