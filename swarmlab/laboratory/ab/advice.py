@@ -44,13 +44,19 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     """Return why an arm that can move tasks has moved none; empty if it has, or if the runs do not show why."""
     if not runs or any(run.metrics.get("moves") != 0 for run in runs):
         return ""
-    first = f"{arm.label} moved no task"
+    first, has_warmup = f"{arm.label} moved no task", runs[0].run.warmup > 0
+    if has_warmup:
+        first += " after the warm-up"
     notes = [(run.run.seed, note) for run in runs for note in run.held_back.standstill]
     if notes:
         seed, note = next((one for one in notes if "--set " in one[1]), notes[0])
         return f"{first}. At the end of seed {seed}, {to_flags_of_ab(note, '--candidate-set')}."
     if any(run.held_back.refused or run.held_back.halt or run.held_back.budgets or run.held_back.waits for run in runs):
         return ""  # The caveats and the notes have these.
+    if any(run.held_back.is_cut_off for run in runs):
+        return f"{first}, since the run ended before its moves did; --horizon sets a later end."
+    if has_warmup:
+        return f"{first}. Earlier moves do not count."
     if (arm.rebalance or arm.strategy) != MOVER or arm.plugins or arm.ref or "rebalancer.mode" in arm.parameters:
         return ""  # Other code may have other reasons.
     if is_scenario(runs[0].run.workload) or not all(run.reasons and run.reasons.has_replicas for run in runs):
@@ -110,7 +116,8 @@ def _with_commands(report: TrialReport, trial: Trial, own: Catalog | None) -> Tr
     origin = find_origin(with_cluster(open_trace(setting.workload, seed, cluster=cluster), cluster, seed)[0])
     comparisons = list(report.comparisons)
     for place, arm in winners.items() if origin.clusters else ():
-        has_moved = any(run.metrics.get("moves") for run in trial.outcomes(arm.name).values())
+        # The metric lacks the moves of the warm-up.
+        has_moved = any(run.metrics.get("moves") or run.run.warmup for run in trial.outcomes(arm.name).values())
         commands = write_commands(arm, setting, origin, has_moved=has_moved, own=own)
         comparisons[place] = replace(comparisons[place], winner_commands=tuple(commands))
     return replace(report, comparisons=tuple(comparisons))

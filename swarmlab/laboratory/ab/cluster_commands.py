@@ -113,7 +113,7 @@ def write_commands(
         arm: The arm.
         setting: What all runs share.
         origin: That of the workload.
-        has_moved: Whether the arm has moved a task in any run.
+        has_moved: Whether the arm may have moved a task in any run.
         own: The strategies and plugins that are objects of the caller.
     """
     if arm.ref:
@@ -206,7 +206,7 @@ def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[lis
     if not moves:
         return [], [f"A Docker Swarm already places tasks as {arm.label} does."]
     commands, needs = _write_attach([], live)
-    if live.places or not has_moved:
+    if live.places:
         needs.append(f"Docker still places new tasks, so the part of the gain that {arm.label} owes to that is lost.")
     if live.needs_samples:
         needs.append(_PROMETHEUS.format("cAdvisor"))

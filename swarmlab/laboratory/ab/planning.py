@@ -50,6 +50,7 @@ class ArmTraits(NamedTuple):
     #: That of the strategy which places tasks; None for another version of the code.
     aim: str | None = None
     moves_tasks: bool = False
+    switches_machines: bool = False
     #: Settings of the rebalancer.
     settings: Mapping[str, str] = {}
     #: Names of the plugins with the hook `swarmlab_rebalance`.
@@ -118,6 +119,7 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         window=window_length(workload, request.windows, cluster) if request.windows else api.Duration(0),
         same_tasks=not request.windows and is_recorded(workload),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
+        is_about_power=_is_about_power(arms, traits),
         placing_alike=tuple(
             arm.name
             for arm, own in zip(arms[1:], traits[1:], strict=True)
@@ -228,6 +230,7 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
             is_site_model=host.hooks.has_site_model,
             aim=host.strategy.aim,
             moves_tasks=can_move(host, settings),
+            switches_machines=bool(host.hooks.powers),
             settings=settings,
             moving_plugins=host.registry.moving_plugins,
             measures=measures,
@@ -239,6 +242,13 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
                 if spec and one.name not in host.registry.catalog.strategies
             },
         )
+
+
+def _is_about_power(arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> bool:
+    """Return whether all arms have one strategy, and only candidates switch machines off."""
+    if len({arm.strategy for arm in arms}) > 1 or traits[0].switches_machines:
+        return False
+    return any(own.switches_machines for own in traits)
 
 
 def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:

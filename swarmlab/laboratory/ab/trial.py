@@ -63,6 +63,8 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Candidates that have the baseline's code and settings for all but moves.
     placing_alike: tuple[str, ...] = ()
+    #: Whether a candidate adds to the baseline's strategy that it switches machines off.
+    is_about_power: bool = False
     #: What the commit of the baseline lacks, if it runs the current code for that reason.
     missing: str = ""
 
@@ -237,7 +239,7 @@ class Trial:
             return "empty"
         movers = {*plan.rebalancing_arms, *(arm.name for arm in plan.arms if arm.ref and _names_a_mover(arm))}
         is_about_moves = movers - {plan.arms[0].name} or (movers and plan.placing_alike)
-        return "input" if is_about_moves else "events"
+        return "input" if is_about_moves or plan.is_about_power else "events"
 
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""

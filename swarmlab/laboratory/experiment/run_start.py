@@ -14,7 +14,7 @@ from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.sources import list_steps
 from swarmlab.laboratory.traces.start_nodes import REDEPLOY
-from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, amounts, join_names
+from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.loading import to_plugin_name
 from swarmlab.plugin.hosting.usage_history import slot_key
@@ -32,7 +32,7 @@ _MOST_LOAD_LOST = 0.25
 
 def is_static(run: Run, trace: Trace) -> bool:
     """Return whether nothing arrives, ends or fails after the start, at any seed."""
-    if not len(trace) or (trace.start and trace.start.has_newcomers):
+    if not len(trace):
         return False
     if any(event.at for event in trace.events) or "failures" in (*list_steps(run.workload), *list_steps(run.cluster)):
         return False
@@ -43,11 +43,12 @@ def keeps_nodes(run: Run, trace: Trace, host: Host) -> bool:
     """Return whether the tasks begin on the nodes that the trace names. See `Run.start`."""
     if trace.start is None or run.start == "empty":
         return False
-    if run.start == "input" or not is_static(run, trace):
+    if run.start == "input" or trace.start.has_newcomers or not is_static(run, trace):
         return True
     if run.start == "events":
         return False
-    has_own_rules = not set(list_placing_plugins(host)).isdisjoint(map(to_plugin_name, run.plugins))
+    placing = set(list_placing_plugins(host)) - {hook.plugin for hook in host.hooks.powers}
+    has_own_rules = not placing.isdisjoint(map(to_plugin_name, run.plugins))
     return can_move(host, find_settings(run.parameters, host)) or (run.strategy == "spread" and not has_own_rules)
 
 
@@ -61,12 +62,17 @@ def describe_empty_start(run: Run, trace: Trace) -> list[str]:
     return [f"{START_NOTE}an empty cluster, and not the placement in {trace.start.source}: {why}"]
 
 
-def describe_unknown_start(run: Run, trace: Trace) -> list[str]:
-    """Return a note if a comparison of moves has neither a placement to begin with nor anything that disturbs one."""
+def describe_unknown_start(run: Run, trace: Trace, given: TraceStart | None) -> list[str]:
+    """Return a note if a comparison of moves has neither a placement to begin with nor anything that disturbs one.
+
+    `given` is the start as the input has it, before its nodes became the machines of `trace`.
+    """
     if run.start != "input" or (trace.node != NO_NODE).any() or not _is_own_cluster(trace) or not is_static(run, trace):
         return []
     if "redeploy" in list_steps(run.workload):
         return []
+    if given and (given.containers or len(given.names) > 1):
+        return []  # Another note says why the machines do not fit these nodes.
     remedy = "list the pods or tasks with their nodes, or add a log of `docker stats` for each node"
     return [f"{START_NOTE}an empty cluster, since the input does not say where the tasks run now; {remedy}"]
 
@@ -80,12 +86,12 @@ def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
     assert trace.start is not None, "only such a trace has started tasks"
     counts = _count_started(trace, started)
     listed = ", ".join(f"{name} {count:,}" for name, count in list(counts.items())[:_LISTED])
-    rest = len(trace) - len(started)
-    return (
-        f"{START_NOTE}the placement in {trace.start.source} ({listed}{', ...' * (len(counts) > _LISTED)})"
-        + f", to which {rest:,} of {len(trace):,} tasks are added" * bool(rest)
-        + f"; {REDEPLOY} begins with empty nodes"
-    )
+    if len(counts) > _LISTED:
+        listed += ", ..."
+    text = f"{START_NOTE}the placement in {trace.start.source} ({listed})"
+    if rest := len(trace) - len(started):
+        text += f", to which {rest:,} of {len(trace):,} tasks are added"
+    return f"{text}; {REDEPLOY} begins with empty nodes"
 
 
 def _count_started(trace: Trace, started: Mapping[int, StartedTask]) -> dict[str, int]:
@@ -99,12 +105,12 @@ def describe_end(trace: Trace, started: Mapping[int, StartedTask], view: Snapsho
     before, now = _count_started(trace, started), Counter(names.get(task.node_id) for task in _list_present(view))
     changed = set(sorted(before, key=lambda name: -abs(now[name] - before[name]))[:_LISTED])
     listed = ", ".join(f"{name} {now[name]:,}" for name in before if name in changed)
-    return (
-        f"{END_NOTE}: {listed}"
-        + f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
-        * (len(before) > _LISTED)
-        + ". Tasks still move then, so the run is too short to show where they stay" * is_moving
-    )
+    text = f"{END_NOTE}: {listed}"
+    if len(before) > _LISTED:
+        text += f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
+    if is_moving:
+        text += ". Tasks still move then, so the run is too short to show where they stay"
+    return text
 
 
 def _list_present(view: Snapshot) -> Sequence[api.Task]:
@@ -116,15 +122,15 @@ def _list_present(view: Snapshot) -> Sequence[api.Task]:
     return list(slots.values())
 
 
-def describe_placeless(trace: Trace, view: Snapshot, rejected: int) -> str:
-    """Return a sentence if much of someone's own cluster has no node at the end; else nothing.
+def describe_placeless(trace: Trace, view: Snapshot, rejected: int, elapsed: int) -> str:
+    """Return a sentence if much of someone's own cluster has no node at the end, after `elapsed`; else nothing.
 
     `rejected` is the number of tasks that fit on no machine. While a machine is down, only these count.
     """
     if not _is_own_cluster(trace):
         return ""
     waiting = [task for task in _list_present(view) if task.status.state < api.TaskState.ASSIGNED]
-    last_events = {event.machine: event.event for event in trace.events if event.at}
+    last_events = {event.machine: event.event for event in trace.events if 0 < event.at <= elapsed}
     count = rejected if "stop" in last_events.values() else len(waiting)
     if not count or not waiting:
         return ""

@@ -270,12 +270,12 @@ def simulate_trace(
         unmodelled = list_unmodelled(trace.machines)
     else:
         trace = shape_for_machines(trace)
-    keeps_tasks = keeps_nodes(run, trace, host)
+    keeps_tasks, given_start = keeps_nodes(run, trace, host), trace.start
     trace = fit_to_machines(trace, report := SkippedRows(), keeps_tasks=keeps_tasks)
     if trace.start and not keeps_tasks:
         trace, notes = redeploy(trace), [*describe_empty_start(run, trace), *notes]
     else:
-        notes = [*describe_unknown_start(run, trace), *notes]
+        notes = [*describe_unknown_start(run, trace, given_start), *notes]
     input_notes = (*notes, *report_notes(report.about()))
     prepared = _prepare(run, trace, host, input_notes)
     input_notes = (*prepared.start_notes, *input_notes)
@@ -313,8 +313,7 @@ def simulate_trace(
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
         notes = [*held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
         if prepared.started and rebalancer and is_static(run, trace):
-            is_moving = rebalancer.term.executor.is_busy
-            notes.insert(0, describe_end(trace, prepared.started, cluster.view, is_moving=is_moving))
+            notes.insert(0, describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off))
         notes = [*prepared.start_notes, *notes]
         result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():
@@ -326,7 +325,8 @@ def simulate_trace(
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
-            placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, int(prepared.rejected.sum()))
+            too_large = int(prepared.rejected.sum())
+            placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed)
             result = replace(result, reasons=replace(reasons, placeless=placeless, has_start=bool(prepared.started)))
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(

@@ -126,9 +126,10 @@ def test_no_command_is_given_where_none_would_act(cluster, strategy, fields, why
     assert re.search(why, " ".join(found.needs))
 
 
-def test_a_gain_without_moves_is_not_promised_for_a_docker_swarm():
-    assert "is lost" in write(DOCKER_SWARM, has_moved=False).needs[0]
-    assert "is lost" not in " ".join(write(DOCKER_SWARM).needs)
+def test_a_docker_swarm_loses_only_the_gain_of_another_placement():
+    assert "is lost" in write(DOCKER_SWARM, "least-allocated", rebalance="rebalance").needs[0]
+    assert not write(DOCKER_SWARM, "least-allocated", rebalance="rebalance", has_moved=False).commands
+    assert "is lost" not in " ".join(write(DOCKER_SWARM, has_moved=False).needs)
 
 
 def test_the_own_cluster_waits_for_data_that_is_not_shared():
@@ -228,6 +229,19 @@ def test_the_flag_of_a_standstill_ends_it(service, flag):
 )
 def test_notes_get_the_flags_of_ab(note, wanted):
     assert to_flags_of_ab(note, "--candidate-set") == wanted
+
+
+@pytest.mark.parametrize(
+    ("times", "why"),
+    [
+        ({"warmup": "1m"}, "moved no task after the warm-up. Earlier moves do not count."),
+        ({"move_time": "9m", "horizon": "1m"}, "moved no task, since the run ended before its moves did"),
+    ],
+)
+def test_moves_outside_of_the_measured_time_are_no_standstill(times, why):
+    write_inventory("c.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+    flags = [f"--{name.replace('_', '-')}={text}" for name, text in times.items()]
+    assert why in run_ab("--workload", "c.json", "--seeds", "1", *flags).out
 
 
 def test_a_verdict_same_says_why():

@@ -132,3 +132,53 @@ def test_there_is_no_verdict_if_many_pods_get_no_machine(cpu):
         api.InvalidSpec, match=r"no comparison on this input: [24] of 4 tasks get no machine.*add machines"
     ):
         compare("all.json", candidate="binpack", seeds=1)
+
+
+def write_two_nodes():
+    write_inventory("all.json", *map(to_node, "ab"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+
+
+def test_the_end_is_no_prediction_while_moves_wait_for_a_budget():
+    result = run_workload(LOGS, THREE, "rebalance", parameters={"rebalancer.cluster-moves": "1"})
+    assert "node-3 1. Tasks still move then" in " ".join(result.notes)
+
+
+def test_added_tasks_leave_time_for_the_moves():
+    write_two_nodes()
+    result = run_workload("all.json | inflate:1.25", strategy="rebalance")
+    assert not result.held_back.is_cut_off
+    assert "Tasks on each node at the end" in " ".join(result.notes)
+
+
+def test_other_machines_do_not_blame_the_input_for_the_empty_start():
+    write_two_nodes()
+    notes = " ".join(compare("all.json", THREE, candidate="rebalance", seeds=1).notes)
+    assert "The cluster lacks nodes of all.json" in notes
+    assert "does not say where" not in notes
+
+
+def test_tasks_that_wait_for_a_failed_machine_at_the_horizon_do_not_prevent_a_verdict():
+    write_stack("resources: {reservations: {cpus: '0.5'}}")
+    Path("site").mkdir()
+    Path("site/machines.csv").write_text("name,cpus,memory\na,2,4GiB\nb,2,4GiB\n")
+    Path("site/events.csv").write_text("at,machine,event\n30,b,stop\n600,b,start\n")
+    result = compare("shop.yml", "csv:site", candidate="binpack", horizon="5m", seeds=1)
+    assert all(run["unplaced"] for run in result.runs)
+
+
+def test_a_machine_with_other_containers_does_not_sleep():
+    write_log("node3", {"encoder": 0.5})
+    sleep = {"plugins": ["sleep"], "parameters": {"sleep.idle_seconds": "0"}}
+    hours = run_workload(LOGS, f"{THREE}@boot_time=1m", **sleep).metrics["node_hours"]
+    write_log("node3", {})
+    assert run_workload(LOGS, f"{THREE}@boot_time=1m", **sleep).metrics["node_hours"] == pytest.approx(hours * 2 / 3)
+
+
+def test_a_candidate_that_switches_machines_off_finds_the_empty_one():
+    write_two_nodes()
+    Path("off.py").write_text(
+        "from swarmlab.plugin import PowerPlan, hookimpl\n"
+        "@hookimpl\ndef swarmlab_power(power):\n    return PowerPlan(off=power.idle)\n"
+    )
+    result = compare("all.json | labels:boot_time=1m", candidate_plugins=["./off.py"], seeds=1)
+    assert [run["node_hours"] for run in result.runs] == pytest.approx([2, 1])

@@ -117,7 +117,8 @@ def create_player(
         power = PowerMeter(cluster, run.warmup)
         metrics.read_power = power.read
         if host.hooks.powers:
-            PowerController(cluster)
+            others = trace.start.others if trace.start else ()
+            PowerController(cluster, {nodes[machine].id for machine, _ in others})
     for observer in observers:
         observer(cluster, prepared.end)
     create = TracePlayer if prepared.elastic is None else partial(ElasticTracePlayer, prepared.elastic)

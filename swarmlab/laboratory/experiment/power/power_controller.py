@@ -8,7 +8,7 @@ the pending tasks on a branch of the view in which all are ready, within the nod
 A run goes on while a boot or a timer may still let a task start.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import groupby
 
 import numpy as np
@@ -35,10 +35,13 @@ MOST_IDLE_CALLS = 10_000
 
 
 class PowerController:
-    """Gives the plugin that switches machines its calls. Arrays are in the order of the node table."""
+    """Gives the plugin that switches machines its calls. Arrays are in the order of the node table.
 
-    def __init__(self, cluster: VirtualCluster) -> None:
-        self._cluster, self._events = cluster, cluster.events
+    The nodes in `with_others` have containers that are no tasks, and so are never idle.
+    """
+
+    def __init__(self, cluster: VirtualCluster, with_others: Collection[api.NodeId] = ()) -> None:
+        self._cluster, self._events, self._with_others = cluster, cluster.events, with_others
         nodes = sorted(cluster.view.nodes(), key=lambda node: node.id)
         self._ids = [node.id for node in nodes]
         self._places = {node: place for place, node in enumerate(self._ids)}
@@ -132,7 +135,7 @@ class PowerController:
         self._read_states()
         for node in self._changed:
             place = self._places[node]
-            may_sleep = self._states[place] == "on" and self._boot_time[place] >= 0
+            may_sleep = self._states[place] == "on" and self._boot_time[place] >= 0 and node not in self._with_others
             self._idle[place] = may_sleep and not _must_stay_on(node, snapshot)
         self._changed.clear()
         on, booting, off = (read_only(self._states == state) for state in ("on", "booting", "off"))
