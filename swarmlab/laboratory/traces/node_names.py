@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterable, Sequence
 
-from swarmlab.laboratory.traces.trace import NO_NODE
+from swarmlab.laboratory.traces.trace import NO_NODE, TraceMachine
 
 _WORD = re.compile(r"[^\W\d_]+|[0-9]+")
 _PORT = re.compile(r":[0-9]+$")
@@ -41,6 +41,19 @@ def match_names(names: Sequence[str], machines: Sequence[str]) -> list[int]:
         phrases = list_phrases(split_words(_PORT.sub("", name)))
         places = next((by_words[phrase] for phrase in phrases if phrase in by_words), set())
         found.append(exact.get(name, min(places) if len(places) == 1 else NO_NODE))
+    return found
+
+
+def resolve_aliases(names: Sequence[str], machines: Sequence[TraceMachine]) -> list[str]:
+    """Return the names, with that of a machine in place of its id or address. A shared address names none."""
+    owners: dict[str, set[str]] = {}
+    for machine in machines:
+        for alias in machine.aliases:
+            owners.setdefault(alias, set()).add(machine.name)
+    found = []
+    for name in names:
+        own = owners.get(name) or owners.get(_PORT.sub("", name).strip("[]"), set())
+        found.append(min(own) if len(own) == 1 else name)
     return found
 
 

@@ -30,6 +30,7 @@ from swarmlab.laboratory.traces.trace import (
     build_trace,
     describe_late_start,
     is_global,
+    join_names,
     merge_reports,
     report_notes,
     with_columns,
@@ -163,7 +164,10 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
     found = tuple(machine for place, machine in enumerate(trace.machines) if place not in stopped)
     if not found:
         raise api.InvalidSpec(f"{text!r}: none of the {len(trace.machines)} machines runs, wanted: at least one")
-    notes = report_notes(trace.about) + [f"{text}: machines left out that do not run: {len(stopped)}"] * bool(stopped)
+    notes = report_notes(trace.about)
+    if stopped:
+        names = join_names(trace.machines[place].name for place in sorted(stopped))
+        notes.append(f"{text}: machines that are down or drained are left out: {names}")
     return ClusterSource(found, _events_on(found, trace), notes, trace.about.get("doubts", ()))
 
 

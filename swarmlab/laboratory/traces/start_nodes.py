@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.traces.machines import is_shape, suits_machine
-from swarmlab.laboratory.traces.node_names import match_in_order, match_names
+from swarmlab.laboratory.traces.node_names import match_in_order, match_names, resolve_aliases
 from swarmlab.laboratory.traces.trace import (
     MOST_LOST,
     NO_NODE,
@@ -135,7 +135,7 @@ def _find_machines(trace: Trace, start: TraceStart, report: SkippedRows) -> list
         if lacking := join_names(name for name in start.names if name not in by_name):
             report.note(f"The cluster lacks nodes of {start.source}, so the strategy places their tasks: {lacking}")
         return places
-    places = match_names(start.names, machines)
+    places = match_names(resolve_aliases(start.names, trace.machines), machines)
     if len(start.names) == 1:  # One log may as well hold those of all nodes, or come from a laptop.
         return [0] if len(machines) == 1 else places
     has_real_names, matched = not is_shape(trace.machines), [place for place in places if place != NO_NODE]

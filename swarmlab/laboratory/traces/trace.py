@@ -42,6 +42,8 @@ class TraceMachine(api.Value, frozen=True, kw_only=True):
     name: str
     resources: api.Resources
     labels: Mapping[str, str] = field(default_factory=dict)
+    #: The id and the address of its node in an inventory, by which samples may name it. Files do not store them.
+    aliases: tuple[str, ...] = ()
 
 
 class MachineEvent(api.Value, frozen=True, kw_only=True):

@@ -265,3 +265,48 @@ def test_an_invalid_stored_start_is_refused(change, words):
     path.write_text(json.dumps(saved))
     with pytest.raises(api.InvalidSpec, match=words):
         read_json(path)
+
+
+def write_docker_nodes(**addresses):
+    """Write what `docker node inspect` prints. The id of the node a is `ida`."""
+    nodes = [
+        {
+            "ID": f"id{name}",
+            "Spec": {"Role": "worker", "Availability": "active"},
+            "Description": {"Hostname": name, "Resources": {"NanoCPUs": 2 * 10**9, "MemoryBytes": 4 << 30}},
+            "Status": {"State": "ready", "Addr": address},
+        }
+        for name, address in addresses.items()
+    ]
+    Path("nodes.json").write_text(json.dumps(nodes))
+
+
+@pytest.mark.parametrize(
+    ("label", "nodes"),
+    [
+        ("container_label_com_docker_swarm_node_id", ("idc", "idc", "idb")),
+        ("instance", ("10.0.0.1:8080", "10.0.0.1:8080", "10.0.0.2:8080")),
+    ],
+)
+def test_the_id_or_the_address_of_a_docker_node_names_its_machine(label, nodes):
+    write_docker_nodes(a="10.0.0.3", b="10.0.0.2", c="10.0.0.1")
+    series = [({"name": f"shop_web.{n}.x", label: node}, {0: 1, 1: 1}) for n, node in enumerate(nodes, 1)]
+    write_answer("cpu", *series)
+    assert place("shop.yml + cpu", "nodes.json") == {"c": 2, "b": 1}
+
+
+def test_an_address_that_nodes_share_names_no_machine():
+    write_docker_nodes(a="10.0.0.1", b="10.0.0.1", c="10.0.0.2")
+    series = [({"name": f"shop_web.{n}.x", "instance": f"10.0.0.{n}:8080"}, {0: 1, 1: 1}) for n in (1, 2)]
+    write_answer("cpu", *series)
+    assert "No machine has the name of 10.0.0.1:8080" in bind("shop.yml + cpu", "nodes.json")[2]
+
+
+@pytest.mark.parametrize(("old", "new"), [("aaa", "zzz"), ("zzz", "aaa")])
+def test_a_task_has_its_new_node_while_the_rate_of_its_old_container_goes_on(old, new):
+    write_answer(
+        "cpu",
+        ({"name": f"shop_web.1.{old}", "instance": "node-1"}, dict.fromkeys(range(30), 1)),
+        ({"name": f"shop_web.1.{new}", "instance": "node-2"}, {28: 1, 29: 1}),
+    )
+    assert place("shop.yml + cpu") == {"node-2": 1}

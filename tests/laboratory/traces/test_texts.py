@@ -194,7 +194,7 @@ def test_machines_that_never_run_are_left_out(tmp_path: Path) -> None:
     (tmp_path / "events.csv").write_text("at,machine,event\n0,a,stop\n0,b,stop\n5,b,start\n5,c,stop\n")
     machines, notes = open_machines(str(tmp_path))
     assert [machine.name for machine in machines] == ["b", "c"]
-    assert notes == [f"{tmp_path}: machines left out that do not run: 1"]
+    assert notes == [f"{tmp_path}: machines that are down or drained are left out: a"]
     (tmp_path / "events.csv").write_text("at,machine,event\n0,a,stop\n0,b,stop\n0,c,stop\n")
     with pytest.raises(InvalidSpec, match="none of the 3 machines runs"):
         open_machines(str(tmp_path))

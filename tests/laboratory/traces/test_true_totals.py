@@ -160,3 +160,26 @@ def test_rows_may_be_sorted_by_pod(header, settings):
     rows = (f"\n{T0 + 60 * at},{pod},{cpus}" for pod, own in PODS.items() for at, cpus in enumerate(own))
     Path("use.csv").write_text(f"{header},Pod,CPU cores{''.join(rows)}")
     assert read(f"use.csv{settings}") == (3, 5, 4.1)
+
+
+@pytest.mark.parametrize("label", ["instance", "node", "namespace"])
+@pytest.mark.parametrize("before", ["", "shop.yml + "])
+def test_a_file_with_the_sums_of_nodes_adds_no_task_and_no_load(label, before):
+    Path("shop.yml").write_text("services: {web: {scale: 2}}")
+    write_answer("cpu", *(({"name": f"shop_web.{n}.x", "instance": f"n{n}"}, {0: 1, 1: 1}) for n in (1, 2)))
+    write_answer("hosts", *(({label: f"n{n}"}, {0: 1.25, 1: 1.25}) for n in (1, 2, 3)))
+    assert read(f"{before}cpu + hosts") == (2, 2, 2)
+    assert not open_trace(f"{before}cpu + hosts").start.others
+    assert read("hosts") == (3, 2, 3.75)
+
+
+@pytest.mark.parametrize("file", ["memory.json", "answer.json"])
+def test_whole_pages_are_bytes_however_small_the_containers_are(file):
+    write_answer(file, ({"name": "web"}, {0: 82 * 4096, 1: 82 * 4096}))
+    assert summarize(open_trace(file)).usage["memory"].mean == 82 * 4096
+
+
+def test_other_small_amounts_of_memory_need_their_unit():
+    write_answer("memory.json", ({"name": "web"}, {0: 4096, 1: 300}))
+    with pytest.raises(api.InvalidSpec, match="wanted: a size with its unit"):
+        open_trace("memory.json")

@@ -173,7 +173,7 @@ def _build_trace(
     kind = np.array([place_of[service] for service in running if service in place_of], dtype=np.int32)
     start = np.zeros(len(kind), dtype=np.int64)
     about = {"format": "swarm", "services": len(services), **report.about()}
-    machines = [trace_machine(node, hostnames, labels) for node in nodes]
+    machines = [replace(trace_machine(node, hostnames, labels), aliases=_list_aliases(node)) for node in nodes]
     names = {node.id: machine.name for node, machine in zip(nodes, machines, strict=True)}
     #: {service: {name of a container, without the id of its task: its node}}
     placed: dict[int, dict[str, str]] = {}
@@ -186,6 +186,10 @@ def _build_trace(
     containers = {name: node for own in placed.values() for name, node in own.items()}
     fields = {"machines": machines, "events": down, **to_start(of_tasks, list(names.values()), source, containers)}
     return build_trace("swarm", kinds, start, kind, start + ENDLESS, kind, about=about, **fields)
+
+
+def _list_aliases(node: api.Node) -> tuple[str, ...]:
+    return (node.id, node.status.addr) if node.status.addr else (node.id,)
 
 
 def _is_down(node: api.Node) -> bool:

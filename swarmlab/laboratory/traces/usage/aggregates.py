@@ -1,7 +1,7 @@
 """Finds the series that are no containers: sums, means and limits that a table or a dashboard shows beside them."""
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,8 +27,24 @@ _TOLERANCE = 0.02
 _LEAST_SAMPLES = 4
 
 
-def leave_out_aggregates(file: UsageSamples, services: Collection[str]) -> None:
+def leave_out_aggregates(files: Sequence[UsageSamples], services: Collection[str]) -> None:
     """Leave out the rows of such series. `services` are the names of the workload, without those of their stacks."""
+    has_containers = any(file.names and not file.table.about.get("has_only_places") for file in files)
+    for file in files:
+        # Alone, the series of hosts may be a workload of virtual machines.
+        if has_containers and file.table.about.get("has_only_places"):
+            found = {place for place, name in enumerate(file.names) if name.name not in services}
+        else:
+            found = _find_aggregates(file, services)
+        if found:
+            seen = join_names(repr(file.names[place].name) for place in sorted(found))
+            is_found = np.isin(file.series, list(found))
+            file.table.leave_out(is_found, f"since {seen} is a sum, a mean or a limit, and no container")
+            file.measured[is_found] = file.has_failed[is_found] = False
+
+
+def _find_aggregates(file: UsageSamples, services: Collection[str]) -> set[int]:
+    """Return the series that sum up others of this file. If all look like that, none does."""
     if file.is_own_table or file.is_of_one_engine:
         names = {"total", "sum"}.difference(services) if file.is_of_one_engine else set()
         found = {place for place, name in enumerate(file.names) if name.name.lower() in names}
@@ -41,11 +57,8 @@ def leave_out_aggregates(file: UsageSamples, services: Collection[str]) -> None:
         for amounts in file.amounts:
             rows = file.table.good & (amounts != UNCHANGED) & ~np.isin(file.series, list(found))
             found.update(_find_by_values(file, np.flatnonzero(rows), amounts, services))
-    if found and not {file.names[place].name for place in found} >= {name.name for name in file.names}:
-        seen = join_names(repr(file.names[place].name) for place in sorted(found))
-        is_found = np.isin(file.series, list(found))
-        file.table.leave_out(is_found, f"since {seen} is a sum, a mean or a limit, and no container")
-        file.measured[is_found] = file.has_failed[is_found] = False
+    are_all = {file.names[place].name for place in found} >= {name.name for name in file.names}
+    return set() if are_all else found
 
 
 def _find_by_values(

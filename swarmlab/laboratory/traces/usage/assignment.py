@@ -67,8 +67,7 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
     files = align_snapshots(files)
     report, source = SkippedRows(), join_names(str(file.table.path) for file in files)
     tasks = tasks_by_name(trace, frozenset(written or ())) if trace else {}
-    for file in files:
-        leave_out_aggregates(file, {*tasks, *(name.partition("_")[2] for name in tasks)})
+    leave_out_aggregates(files, {*tasks, *(name.partition("_")[2] for name in tasks)})
     names = [
         file.names[place]
         for file in files
@@ -131,11 +130,11 @@ def _find_sightings(
 ) -> dict[int, list[Sighting]]:
     """Return {task: the last samples of its containers}. A series about several tasks is none of them."""
     found: dict[int, list[Sighting]] = {}
-    for at, name in chain.from_iterable(map(list_sightings, files)):
+    for at, since, name in chain.from_iterable(map(list_sightings, files)):
         key = _to_key(name, owners[name])
         number, own = _find_number(key, lanes, tasks), tasks[key.service]
         if number or len(own) == 1:
-            found.setdefault(own[max(number, 1) - 1], []).append(Sighting(at, name, key.replica))
+            found.setdefault(own[max(number, 1) - 1], []).append(Sighting(at, since, name, key.replica))
     return found
 
 

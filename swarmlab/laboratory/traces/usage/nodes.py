@@ -12,7 +12,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.node_names import list_phrases, match_names, split_words
+from swarmlab.laboratory.traces.node_names import list_phrases, match_names, resolve_aliases, split_words
 from swarmlab.laboratory.traces.text_files import plain_name
 from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, NO_NODE, SkippedRows, Trace, TraceStart, join_names
 from swarmlab.laboratory.traces.usage.owners import derive_owner
@@ -28,6 +28,8 @@ class Sighting(NamedTuple):
     """The last sample of a container on one node."""
 
     at: int
+    #: Its first sample. `rate` continues a series for minutes after its end, so the newer container decides a tie.
+    since: int
     name: SeriesName
     #: What sets its replica apart from the others of the service.
     replica: str
@@ -129,12 +131,14 @@ class _LogContent(NamedTuple):
         return not has_tasks or not shared <= self.names
 
 
-def list_sightings(file: UsageSamples) -> Iterable[tuple[int, SeriesName]]:
-    """Yield the time of the last valid sample of each series, and its name."""
+def list_sightings(file: UsageSamples) -> Iterable[tuple[int, int, SeriesName]]:
+    """Yield the times of the last and the first valid sample of each series, and its name."""
     good, lasts = file.table.good, np.full(len(file.names), np.iinfo(np.int64).min)
     np.maximum.at(lasts, file.series[good], file.at[good])
+    firsts = np.full(len(file.names), np.iinfo(np.int64).max)
+    np.minimum.at(firsts, file.series[good], file.at[good])
     for place in np.unique(file.series[good]).tolist():
-        yield int(lasts[place]), file.names[place]
+        yield int(lasts[place]), int(firsts[place]), file.names[place]
 
 
 def with_start(
@@ -189,7 +193,8 @@ def _with_inventory(
     # The containers that both have show which node an address is.
     votes = Counter((one.name.node, find_node(one.name)) for own in sightings.values() for one in own if one.name.node)
     of_files = {node: place for (node, place), _ in reversed(votes.most_common()) if place != NO_NODE}
-    of_files |= {node: place for node, place in zip(nodes, match_names(nodes, names), strict=True) if place != NO_NODE}
+    matches = match_names(resolve_aliases(nodes, trace.machines), names)
+    of_files |= {node: place for node, place in zip(nodes, matches, strict=True) if place != NO_NODE}
     column, free = np.full(len(trace), NO_NODE, np.int32), dict[int, Counter[int]]()
     kinds, others = trace.kind.tolist(), []
     for kind, node in zip(kinds, trace.node.tolist(), strict=True):

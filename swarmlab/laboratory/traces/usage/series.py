@@ -45,6 +45,8 @@ TASK_NAME = re.compile(r".+\.\w+\.\w+")
 _CGROUP = re.compile(r"/|/(docker|kubepods|\w+\.slice|init\.scope)(/.*)?")
 #: A series does not exist at such a time. NaN is a sample that has failed.
 _ABSENT = EMPTY - {"nan"} | {"undefined"}
+#: Linux counts memory in pages. That shows the unit of containers that use less than `LEAST_BYTES`.
+_PAGE_BYTES = 4096
 
 
 class UsageSeries(NamedTuple):
@@ -98,14 +100,19 @@ def read_prometheus(path: Path, text: str, settings: TableSettings) -> TextTable
         times, values = [f"{at:.3f}" for at, _ in samples], [f"{value:.9f}" for _, value in samples]
         series.append(UsageSeries(labels, times, values, [number] * len(times)))
     # A function such as `rate` drops the name of the metric. Prometheus has base units, so only bytes are this large.
-    has_bytes = any(float(value) >= LEAST_BYTES for one in series for value in one.values)
+    amounts = [float(value) for one in series for value in one.values if float(value) > 0]
+    has_pages = bool(amounts) and all(amount % _PAGE_BYTES == 0 for amount in amounts)
+    has_bytes = has_pages or any(amount >= LEAST_BYTES for amount in amounts)
     empty = TextTable(path, {}, (), SkippedRows(), settings)
     if answer.warnings and "warnings" not in settings.ignored:
         empty.left_out.doubt(
             f"{path}: Prometheus warns {answer.warnings[0][:200]!r}, so series may be missing; repeat the query, or "
             f"accept it with '{path}?ignore=warnings'"
         )
-    return _to_table(empty, series, "memory" if has_bytes else "cpus")
+    table = _to_table(empty, series, "memory" if has_bytes else "cpus")
+    if has_pages and not table.units.get("memory", ("", ""))[0]:
+        table.units["memory"] = "b", ""
+    return table
 
 
 def _to_rates(counter: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
@@ -162,11 +169,17 @@ def _to_table(source: TextTable, series: Sequence[UsageSeries], usual: str) -> T
     table = source.with_rows(columns, lines)
     table.headers |= {name: VALUE for name in _WORDS if name in table}
     table.about["has_pods"] = any(_find_part(one.labels)[0] for one in series)
+    table.about["has_only_places"] = all(map(_is_of_place, series))
     table.units = {"at": source.units.get("at", ("", ""))}
     if all("_bytes" in one.labels.get("__name__", "") for one in series):
         table.units["memory"] = "b", ""
     table.units |= {name: (own.unit, "") for name, own in source.settings.columns.items() if name in _WORDS}
     return table
+
+
+def _is_of_place(series: UsageSeries) -> bool:
+    """Return whether its labels name at most a node or a namespace, as after `sum by (instance)`."""
+    return series.labels.keys() <= {"__name__", "namespace", *_NODE_LABELS}
 
 
 def _find_part(labels: Mapping[str, str]) -> tuple[str, str]:

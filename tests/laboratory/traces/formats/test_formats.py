@@ -266,6 +266,7 @@ def test_swarm_becomes_a_trace() -> None:
         name="a",
         resources=Resources(4 * S, 1 << 30, gpus),
         labels={"zone": "a", "node.role": "manager", "engine.labels.disk": "ssd"},
+        aliases=("id-a",),
     )
     assert trace.events == tuple(MachineEvent(at=0, machine=place, event="stop") for place in (1, 2))  # type: ignore[arg-type]
     assert [kind.rules is not None for kind in trace.kinds] == [False, True]
