@@ -12,7 +12,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
 from swarmlab.laboratory.experiment.runs import JobClassResult
 from swarmlab.laboratory.experiment.size_history import with_work_left
@@ -70,9 +69,9 @@ def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time:
     return float(np.maximum(wanted - served, 0).sum() / max(wanted.sum(), 1))
 
 
-def pending_share(view: Snapshot) -> float:
+def pending_share(tasks: Iterable[api.Task]) -> float:
     """Return `unfinished` for a run without a trace: the share of the live tasks that have no node."""
-    states = [task.status.state for task in view.tasks() if is_live(task)]
+    states = [task.status.state for task in tasks if is_live(task)]
     return sum(state < api.TaskState.ASSIGNED for state in states) / max(len(states), 1)
 
 

@@ -13,6 +13,7 @@ from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Floats, Group, Host, Ints, NodeTable, split_device_request
+from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.filters import fits_one
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -60,12 +61,17 @@ def _requested_amount(group: Group, resource: str) -> int:
 class TypicalTasks:
     """The most frequent kinds of tasks, which define usable capacity. The arguments are as for `RunMetrics`."""
 
-    def __init__(self, specs: Sequence[api.TaskSpec], counts: Ints, host: Host) -> None:
+    def __init__(
+        self, specs: Sequence[api.TaskSpec], counts: Ints, host: Host, kinds: Sequence[api.Annotations] = ()
+    ) -> None:
         self._host = host
         chosen, self.weights = quality.typical(counts)
-        first, rows = _find_distinct([specs[kind] for kind in chosen.tolist()])
-        #: One task of each spec, without a service; and the place of each kind among them.
-        self.groups = [to_group(f"typical:{n}", api.Task(spec=specs[n]), None, 1) for n in chosen[first].tolist()]
+        tasks = [api.Task(spec=specs[kind]) for kind in chosen.tolist()]
+        if kinds and not all(is_shipped(each.function) for each in (*host.hooks.filters, *host.hooks.affinities)):
+            tasks = [_with_kind(task, kinds[kind]) for task, kind in zip(tasks, chosen.tolist(), strict=True)]
+        first, rows = _find_distinct([(task.spec, task.service_annotations) for task in tasks])
+        #: One of the tasks that plugins can tell apart, without a service; and the place of each kind among them.
+        self.groups = [to_group(f"typical:{chosen[at]}", tasks[at], None, 1) for at in first]
         self.rows = rows
         sizeless = [_without_size(group) for group in self.groups]
         first, rows = _find_distinct([(group.spec, group.reservation) for group in sizeless])
@@ -105,6 +111,12 @@ def _find_distinct(values: Sequence[object]) -> tuple[list[int], NDArray[np.intp
     places = [known.setdefault(encode(value, enc_hook=repr), place) for place, value in enumerate(values)]
     first = list(known.values())
     return first, np.searchsorted(first, places)
+
+
+def _with_kind(task: api.Task, kind: api.Annotations) -> api.Task:
+    """Return the task with a name and labels. Those of swarmlab would add rules that other runs do not count."""
+    labels = {key: value for key, value in kind.labels.items() if not key.startswith("swarmlab.")}
+    return replace(task, service_annotations=replace(kind, labels=labels))
 
 
 def _without_size(group: Group) -> Group:

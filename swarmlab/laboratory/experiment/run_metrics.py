@@ -2,7 +2,7 @@
 
 import time
 from array import array
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from statistics import fmean
 from typing import NamedTuple
@@ -117,14 +117,16 @@ class TaskCounter:
                     tasks = event.view.tasks_on(new.id)
                     self.restarts += sum(task.status.state is _RUNNING and is_live(task) for task in tasks)
 
-    def metrics(self, view: Snapshot, start: api.Instant, warmup: api.Duration, now: api.Instant) -> dict[str, float]:
+    def metrics(
+        self, tasks: Iterable[api.Task], start: api.Instant, warmup: api.Duration, now: api.Instant
+    ) -> dict[str, float]:
         """Return the metrics after the warm-up: waiting times, placements, restarts, and the share of pending tasks.
 
         Tasks that are still pending count with their waiting time until `now`.
         """
         since = api.after(start, warmup)
         created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
-        waiting = [task.meta.created_at or now for task in view.tasks() if _is_pending(task)]
+        waiting = [task.meta.created_at or now for task in tasks if _is_pending(task)]
         still = now - np.array([at for at in waiting if at >= since], np.int64)
         waits = np.concatenate([wait_times[created >= since], still]) / 1e9
         return {
@@ -135,6 +137,20 @@ class TaskCounter:
             "placed": float(len(created) - self._warmup_placements),
             "restarts": float(self.restarts),
         }
+
+
+def list_wanted_tasks(cluster: ObservedCluster) -> Sequence[api.Task]:
+    """Return all tasks but those of global services that a hard term keeps off their nodes. That is as it should be."""
+    tasks = cluster.view.tasks()
+    waiting = [task for task in tasks if task.node_id and task.service_id and not task.slot and _is_pending(task)]
+    if not waiting:
+        return tasks
+    view, barred = cluster.current_view(), set()
+    for service in {task.service_id for task in waiting} & view.services.keys():
+        if view.binding_terms(group := view.group_of(service)):
+            masks = [each.mask for each in view.refusals(group) if each.kind in ("apart", "partner")]
+            barred |= {(service, view.nodes.ids[at]) for mask in masks for at in mask.nonzero()[0].tolist()}
+    return [task for task in tasks if not (_is_pending(task) and (task.service_id, task.node_id) in barred)]
 
 
 def _is_pending(task: api.Task) -> bool:
@@ -158,6 +174,7 @@ class RunMetrics:
         cluster: It has not begun to run. Its host has an evaluation strategy for `regret`.
         specs: Kinds of tasks in the workload.
         counts: Number of tasks of each kind. The most frequent kinds define usable capacity.
+        kinds: Name and labels of each kind.
         end: Duration of the run. If it lasts longer, call `continue_sampling` then.
         on_sample: Called with each sample of the cluster.
         every_plan: Evaluate all plans for `regret`, not only `EVALUATIONS`.
@@ -172,6 +189,7 @@ class RunMetrics:
         end: api.Duration,
         on_sample: Callable[[ClusterSample], None] | None = None,
         *,
+        kinds: Sequence[api.Annotations] = (),
         every_plan: bool = False,
     ) -> None:
         self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
@@ -193,7 +211,7 @@ class RunMetrics:
         self._task_counter = TaskCounter()
         #: Number of moves during the warm-up.
         self._moves_before = 0
-        self._load = LoadSeries(TypicalTasks(specs, counts, self._host), all_series=run.all_series)
+        self._load = LoadSeries(TypicalTasks(specs, counts, self._host, kinds), all_series=run.all_series)
         #: Complete samples. Ctrl-C may interrupt the current one.
         self._samples: list[ClusterSample] = []
         #: Nodes of the last sample; those of the heat map; and their places among the former, -1 after a removal.
@@ -355,7 +373,7 @@ class RunMetrics:
         # The whole run, if there is no sample after the warm-up.
         later = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9] or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
-        metrics |= self._task_counter.metrics(view, events.start, run.warmup, events.now)
+        metrics |= self._task_counter.metrics(list_wanted_tasks(self._cluster), events.start, run.warmup, events.now)
         metrics |= self.read_usage()
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)

@@ -55,6 +55,10 @@ def parse_preemption_cost(text: str) -> tuple[api.Duration, api.Duration]:
 FailureStatus = Literal["failed", "refused", "too-slow", "too-large"]
 
 
+#: Value of `Run.metrics` for all metrics but `compaction` and `inflation`: it names only those of jobs.
+WITHOUT_ESTIMATES = ("wait_seconds_mean",)
+
+
 class Run(api.Value, frozen=True, kw_only=True):
     """Settings of a run. Equal settings give equal results in every process and Python version."""
 

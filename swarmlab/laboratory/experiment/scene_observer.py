@@ -101,7 +101,9 @@ class TaskSeries:
     def _sample(self, at: api.Instant) -> None:
         self._end_warmup_by(at)
         if self._is_warm:
-            for metric, value in self._counter.metrics(self._view, self._events.start, self._warmup, at).items():
+            for metric, value in self._counter.metrics(
+                self._view.tasks(), self._events.start, self._warmup, at
+            ).items():
                 self._series.setdefault(metric, {})[(at - self._events.start) / api.SECOND] = float(value)
 
 

@@ -48,7 +48,7 @@ from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, ch
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.repacking import empty_view
-from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
+from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics, list_wanted_tasks
 from swarmlab.laboratory.experiment.run_start import (
     SETTLING,
     describe_empty_start,
@@ -292,7 +292,8 @@ def simulate_trace(
 
     def measure(cluster: ObservedCluster) -> RunMetrics:
         counts = np.bincount(trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
-        return RunMetrics(run, cluster, prepared.specs, counts, prepared.end, after_sample)
+        kinds = [api.Annotations(name=kind.name, labels=kind.labels) for kind in trace.kinds]
+        return RunMetrics(run, cluster, prepared.specs, counts, prepared.end, after_sample, kinds=kinds)
 
     def after_sample(sample: ClusterSample) -> None:
         if on_sample is not None:
@@ -638,7 +639,8 @@ def simulate_scenario(
     observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
     def follow(cluster: "SimCluster") -> None:
-        metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
+        kinds = [entry.spec(name).annotations for name, entry in scenario.services.items()]
+        metrics = RunMetrics(run, cluster, specs, counts, end, kinds=kinds, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
         if scenario.has_usage:
             from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
@@ -665,7 +667,7 @@ def simulate_scenario(
         raise _with_decision(error, describe_waiting(observed[0][0])) from error
     if run.regret:
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
-    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view)}
+    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(list_wanted_tasks(observed[0][0]))}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
     result, summary = _with_plugins(result, *observed[0]), replace(summary, notes=_list_plugin_notes(host))
     return replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None), summary

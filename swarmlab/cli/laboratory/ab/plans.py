@@ -15,7 +15,8 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
 from swarmlab.laboratory.ab.trial import TrialPlan
-from swarmlab.laboratory.experiment.runs import NO_COST, Arm, Run
+from swarmlab.laboratory.experiment.run_metrics import ESTIMATES
+from swarmlab.laboratory.experiment.runs import NO_COST, WITHOUT_ESTIMATES, Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, open_machines, open_trace
 
 if TYPE_CHECKING:
@@ -55,6 +56,8 @@ def _check_input(setting: Run) -> None:
 
 
 def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialRequest:
+    is_for_programs = options.results or options.json or options.csv or options.output not in ("table", "wide")
+    is_named = any(name in text for text in (*options.metric, *options.gate) for name in ESTIMATES)
     return TrialRequest(
         setting=Run(
             cluster=swept.cluster,
@@ -66,6 +69,7 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
             checkpoint=api.Duration(options.checkpoint or 0),
             move_time=api.Duration(options.move_time or 0),
             limits=limits_of(options),
+            metrics=() if is_for_programs or is_named else WITHOUT_ESTIMATES,
         ),
         metrics=tuple(options.metric),
         gates=tuple(options.gate),

@@ -105,8 +105,12 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
     """Return the run that is reported, and then those that a page or Grafana shows beside it."""
     from msgspec.structs import replace
 
-    from swarmlab.laboratory.experiment.runs import Run
+    from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
 
+    # The estimates fill the cluster through the user's code, again and again.
+    has_files = any(".py" in spec for spec in (options.strategy or "", *options.plugin))
+    is_for_programs = options.results or options.output not in ("table", "wide")
+    metrics = WITHOUT_ESTIMATES if has_files and not is_for_programs else ()
     setting = call_with_flags(
         Run,
         options,
@@ -118,7 +122,7 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
         limits=limits_of(options),
         scene=wants_page(options),
         # Naming a metric leaves out the costly ones.
-        metrics=("moves",) if options.scenario and not options.results else (),
+        metrics=("moves",) if options.scenario and not options.results else metrics,
     )
     if options.strategy or not options.scenario:
         return [setting]
