@@ -84,6 +84,10 @@ NOT_CORES = {
     "strategies/optimal/solver_process.py",  # waits for another process, in a thread
     "strategies/queues/slurm/exports.py",  # reads the files that its options name
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
+    "swarmlab/plugin/hosting/ladders.py",  # gives up a slow shortcut, which changes no decision
+    "swarmlab/plugin/hosting/plain/plain_calls.py",  # the same
+    "swarmlab/plugin/hosting/named_values.py",  # looks for clocks in the code of authors
+    "swarmlab/plugin/hosting/purity.py",  # tells objects apart without running their code
     "swarmlab/plugin/hosting/loading.py",  # finds and imports plugin files
     "swarmlab/plugin/hosting/processes/*",  # the processes of plugins
 }
@@ -275,7 +279,7 @@ def test_only_modules_for_authors_lie_beside_the_host() -> None:
 def test_the_view_does_not_ask_whether_a_group_has_pods() -> None:
     pods = "swarmlab.scheduling.scheduler.pods."
     rule = _imports_of("swarmlab.formats.kubernetes", f"{pods}pod_filter", f"{pods}default_spread")
-    assert _violations(rule, [ROOT / "swarmlab/scheduling/scheduler/view.py"]) == ""
+    assert _violations(rule, (ROOT / "swarmlab/scheduling/scheduler").glob("view*.py")) == ""
 
 
 def test_components_use_no_clock_global_rng_or_io() -> None:

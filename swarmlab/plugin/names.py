@@ -13,7 +13,8 @@ from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL, WORKLOAD
 from swarmlab.plugin.groups import Group
 
-NameKind = Literal["service", "service label", "kind of task", "node", "node label", "resource"]
+#: A "remark" is no name, but a whole note.
+NameKind = Literal["service", "service label", "kind of task", "node", "node label", "resource", "remark"]
 #: Most names that are recorded for one plugin.
 MOST_NAMES = 200
 #: The names that the running plugin has used.
@@ -25,6 +26,12 @@ def record_name(kind: NameKind, name: object) -> None:
     used = USED_NAMES.get()
     if used is not None and type(name) is str and name and len(used) < MOST_NAMES:
         used.add((kind, name[:100]))
+
+
+def record_remark(text: str) -> None:
+    """Record a note about the running plugin."""
+    if (used := USED_NAMES.get()) is not None and len(used) < MOST_NAMES:
+        used.add(("remark", text))
 
 
 def find_stack(labels: Mapping[str, str]) -> str:
@@ -122,7 +129,15 @@ def to_argument(value: Any) -> Any:
 
 
 class TaskLabels(dict[str, str]):
-    """Labels that record the keys which they lack."""
+    """Labels that record the keys which they lack. Later calls get the same object, so it cannot be changed."""
+
+    def _refuse(self, *_: Any, **__: Any) -> Any:
+        raise TypeError("labels cannot be changed; dict(labels) is a copy that can")
+
+    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse
+
+    def __reduce__(self) -> tuple[type[dict[str, str]], tuple[dict[str, str]]]:
+        return dict, (dict(self),)
 
     def _find(self, key: str) -> str | None:
         record_name("service label", key)

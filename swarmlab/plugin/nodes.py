@@ -282,7 +282,7 @@ class TableReader(ObjectReader):
 
     def __init__(self, table: NodeTable) -> None:
         self.table = table
-        self._counts: dict[str | ServiceView, list[int]] = {}
+        self._counts: dict[object, list[int]] = {}
         self._counted, self._column = object(), list[int]()
 
     @cached_property
@@ -309,12 +309,15 @@ class TableReader(ObjectReader):
 
     def count(self, at: int, service: str | ServiceView) -> int:
         if service is not self._counted:  # A score reads one service on all nodes.
-            key = getattr(service, "id", service)
+            key = getattr(service, "id", service) or (service,)  # A kind of task has no id.
             if key not in self._counts:
-                columns = [self.table.tasks_of(each) for each in self.find_ids(service)]
-                self._counts[key] = sum(columns, np.zeros(len(self.table), np.int32)).tolist()
+                self._counts[key] = self.count_all(service).tolist()
             self._counted, self._column = service, self._counts[key]
         return self._column[at]
+
+    def count_all(self, service: str | ServiceView) -> Counts:
+        """Return `count` for each node."""
+        return sum(map(self.table.tasks_of, self.find_ids(service)), np.zeros(len(self.table), np.int32))
 
     def count_total(self, at: int, kind: str) -> float:
         table = self.table

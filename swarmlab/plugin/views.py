@@ -71,9 +71,12 @@ class ClusterView(RenamedMembers, ABC):
     """
 
     __renamed__ = {  # noqa: RUF012
+        "find_services": "_find_services",
         "hurried": "real_time",
+        "list_node_tasks": "_list_node_tasks",
         "misfit": "why_infeasible",
         "room": "capacity_without_affinity",
+        "serial": "_serial",
         "wishes": "binding_terms",
     }
 
@@ -113,11 +116,6 @@ class ClusterView(RenamedMembers, ABC):
         """{"plugin.option": value} of the plugins in use, with defaults."""
 
     @property
-    def serial(self) -> int:
-        """A number that only the branches of this view have, as a key for caches; 0 if there is none. Provisional."""
-        return 0
-
-    @property
     def real_time(self) -> bool:
         """Whether time passes while a strategy decides, as in a live cluster. Then do not wait for long computations.
 
@@ -141,19 +139,6 @@ class ClusterView(RenamedMembers, ABC):
     @abstractmethod
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
         """All services, ordered by id. Here and in the methods below, a service's name does as well as its id."""
-
-    def find_services(self, name: str | None = None, stack: str = "") -> tuple[ServiceView, ...]:
-        """Return the services that an id or name means for a task of `stack`; by default all. Provisional."""
-        services = ServiceMapping(self.services)
-        return tuple(services.values() if name is None else map(services.__getitem__, services.index.find(name, stack)))
-
-    def list_node_tasks(self, since: int = 0) -> tuple[int, Mapping[int, tuple[TaskView, ...]]]:  # noqa: ARG002
-        """Return a stamp, and {index of a node: its active tasks, with those that the branch has placed}. Provisional.
-
-        With the stamp of an earlier call on any branch, nodes whose tasks are as they were then may be left out.
-        """
-        tasks = [task for task in self.all_tasks() if task.active]
-        return 0, {at: tuple(task for task in tasks if task.node_id == node) for at, node in enumerate(self.nodes.ids)}
 
     @abstractmethod
     def tasks_of(self, service: api.ServiceId) -> tuple[TaskView, ...]:
@@ -471,3 +456,29 @@ class ClusterView(RenamedMembers, ABC):
     def kubernetes_version(self) -> str:
         """Newest version of Kubernetes that a node reports, such as "1.34"; empty if none does. Provisional."""
         return ""
+
+    # What only the plain form needs
+
+    @property
+    def _serial(self) -> int:
+        """A number that only the branches of this view have; 0 if there is none."""
+        return 0
+
+    @property
+    def _serials(self) -> tuple[int, int, int]:
+        """`_serial`, a number that changes with the nodes, and one that changes with the services."""
+        return self._serial, self._serial, self._serial
+
+    def _find_services(self, name: str | None = None, stack: str = "") -> tuple[ServiceView, ...]:
+        """Return the services that an id or name means for a task of `stack`; by default all."""
+        services = ServiceMapping(self.services)
+        return tuple(services.values() if name is None else map(services.__getitem__, services.index.find(name, stack)))
+
+    def _list_node_tasks(self, since: int = 0) -> tuple[int, Mapping[int, tuple[TaskView, ...]]]:  # noqa: ARG002
+        """Return a stamp, and {index of a node: its active tasks, with those that the branch has placed}.
+
+        With the stamp of an earlier call on a view with the same nodes, the lists that are as then may be left out.
+        Without one, the empty lists may.
+        """
+        tasks = [task for task in self.all_tasks() if task.active]
+        return 0, {at: tuple(task for task in tasks if task.node_id == node) for at, node in enumerate(self.nodes.ids)}

@@ -40,6 +40,8 @@ class Report(api.Value, frozen=True, kw_only=True):
     results: tuple[Result, ...]
     #: Number of proposed moves that were checked.
     moves: int = 0
+    #: For each filter and score, how often the host calls it, and why.
+    calls: tuple[str, ...] = ()
     #: What is allowed, but probably a mistake, in one line or several; "" if there is nothing.
     warning: str = ""
 
@@ -70,6 +72,7 @@ class Report(api.Value, frozen=True, kw_only=True):
             lines += [f"           {detail}" for detail in details if detail]
         if self.moves:
             lines.append(f"  moves    {self.moves:,} were proposed and checked")
+        lines += [f"  calls    {text}" for text in self.calls]
         if self.warning:
             lines.append("  warning  " + self.warning.replace("\n", "\n           "))
         return "\n".join(lines)

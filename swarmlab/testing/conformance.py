@@ -10,6 +10,7 @@ met it goes on with the other clusters.
 import inspect
 import random
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path_text
 from swarmlab.plugin.hosting.validation import validate_strategy_class
+from swarmlab.testing.call_ways import describe_calls
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest
 from swarmlab.testing.hash_seed import find_hash_differences
@@ -102,7 +104,7 @@ def conformance(
         warnings = [*suite.warnings, _OWN_CLUSTER] if suite.needs_own_cluster else suite.warnings
     allowed = {*allow} if strict else {*allow, UNUSUAL}
     results = tuple(replace(result, allowed=result.check in allowed) for result in suite.results)
-    return replace(report, results=results, moves=suite.moves, warning="\n".join(warnings))
+    return replace(report, results=results, moves=suite.moves, calls=suite.calls, warning="\n".join(warnings))
 
 
 def assert_conforms(strategy: str | type[Strategy], plugins: Sequence[str] = (), **options: Any) -> None:
@@ -152,6 +154,7 @@ class _Suite:
         self._oddities: dict[str, tuple[AnyCase, str]] = {}
         self.warnings: list[str] = []
         self.moves = 0
+        self.calls: tuple[str, ...] = ()
         #: Whether the code may only lack the cluster that it was written for.
         self.needs_own_cluster = False
 
@@ -180,6 +183,7 @@ class _Suite:
 
         first = load()
         first.fresh()
+        self.calls = _describe_calls(load(), tried)
         repeatable = tried
         for name in self._results:
             if (check := CHECKS[name][1]) is not None:
@@ -279,6 +283,16 @@ class _Suite:
 
     def _update(self, name: str, **fields: Any) -> None:
         self._results[name] = replace(self._results[name], **fields)
+
+
+def _describe_calls(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> tuple[str, ...]:
+    """Return `describe_calls` for the last cluster on which a task has room. The checks report faults."""
+    for case in reversed(tried):
+        with suppress(api.PluginError):
+            groups, view = subject.find_groups(case)
+            if group := next((each for each in groups if view.node_capacity(each).any()), None):
+                return tuple(describe_calls(subject.host(), group, view))
+    return ()
 
 
 def _decides(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> bool:

@@ -330,8 +330,10 @@ def test_a_cached_cost_is_that_of_the_candidate_in_the_present_cluster(seed):
 
     def cost(node):
         calls.append(node.id)
-        tasks = [(task.service.id, task.cpus, task.image, task.node.id) for task in node.tasks]
-        policies = [task.service.labels.get("swarmlab.rebalance") for task in node.tasks]
+        known = [task for task in node.tasks if "without a service" not in repr(task)]
+        tasks = [(task.service.id, task.cpus, task.image, task.node.id) for task in known]
+        tasks += [task.node.id for task in node.tasks[len(known) :]]
+        policies = [task.service.labels.get("swarmlab.rebalance") for task in known]
         counts = [*map(node.count, NAMES)]
         return to_cost(node.id, node.labels["zone"], node.free_cpus, node.free_memory_gib, counts, tasks, policies)
 
@@ -340,8 +342,7 @@ def test_a_cached_cost_is_that_of_the_candidate_in_the_present_cluster(seed):
         for each, count in zip(model.services[:-1], counts, strict=False):
             tasks += [(each.id, float(each.cpus), f"{each.name}:1", node.id)] * count
             policies += [each.policy] * count
-        tasks += [("", 0.0, "", node.id)] * others
-        policies += [None] * others
+        tasks += [node.id] * others
         by_id = dict(zip((each.id for each in model.services), counts, strict=True))
         named = [sum(by_id[each.id] for each in model.find_services(name, "")) for name in NAMES]
         return to_cost(node.id, node.zone, float(node.cpus - cpus), float(node.gib - gib), named, tasks, policies)

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import HOUR, MINUTE, SECOND, Placement, PluginError, Refusals, Strategy, TaskState, apart
-from swarmlab.plugin.hosting import plain_form
+from swarmlab.plugin import HOUR, MINUTE, SECOND, Placement, PluginError, Refusals, Strategy, TaskState
+from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, plan_rebalance, tasks_of
@@ -174,15 +174,19 @@ def test_the_first_line_of_the_docstring_is_the_reason():
         assert host.filter(group, view)[0].reason == reason
 
 
-def test_rules_about_tasks_leave_out_a_group_that_only_stands_for_a_size():
-    about_tasks = a_host(filter=lambda task, node: False, affinity=lambda task: apart("web", "db"))
-    about_nodes = a_host(filter=lambda node: False)
-    view, group = read_view(about_tasks)
-    size = replace(group, service="", service_name="")
-    assert (about_tasks.filter(size, view), about_tasks.affinity(size, view)) == ((), ())
-    assert about_nodes.filter(size, view)
-    for changes in {"service": "web"}, {"service_name": "kind"}, {"arrived": view.now}:
-        assert about_tasks.filter(replace(size, **changes), view)
+@pytest.mark.parametrize(
+    ("refuse", "asked"),
+    [
+        (lambda task, node: task.cpus < 0, [True, True]),
+        (lambda task, node: task.service == "other", [False, True]),
+        (lambda task, node: task.age_seconds < 0, [False, False]),
+        (lambda task, node: task.service.replicas < 0, [False, False]),
+    ],
+)
+def test_a_filter_is_asked_about_the_task_of_a_metric_unless_it_needs_what_is_unknown(refuse, asked):
+    view, group = read_view(host := a_host(filter=refuse))
+    samples = [replace(group, service="", service_name=name) for name in ("", "kind")]
+    assert [bool(host.filter(each, view)) for each in samples] == asked
 
 
 @pytest.mark.parametrize("choice", ["n0", "nowhere", 1])
@@ -304,7 +308,7 @@ def test_a_cost_must_be_a_number_that_follows_from_its_candidate(cost, words):
 def test_a_full_cache_of_costs_begins_again(monkeypatch):
     calls = []
     view, _ = read_view(a_host(cost=lambda node: calls.append(node.id)))
-    monkeypatch.setattr(plain_form, "MOST_COSTS", 3)
+    monkeypatch.setattr(plain_calls, "MOST_COSTS", 3)
     assert [view.node_costs(view.node_contents()).tolist() for _ in range(2)] == [[0, 0, 0]] * 2
     assert calls == ["n0", "n1", "n2"] * 2
 

@@ -131,7 +131,8 @@ class CommitFrame(Frame, tag="commit", frozen=True, kw_only=True):
 class RoundFrame(Frame, tag="round", frozen=True, kw_only=True):
     """A scheduling round on the version before."""
 
-    #: Groups that the round did not decide, since their strategy was still planning.
+    #: Groups that the round did not decide, since their strategy was still planning, or its time was over.
+    #: "ID after N": it has decided the first N tasks of that group.
     put_off: tuple[str, ...] = ()
     #: (plugin, hook) whose circuit breaker was open.
     left_out: tuple[tuple[str, str], ...] = ()

@@ -33,7 +33,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
 )
 from swarmlab.plugin.hosting.measure_names import MeasureNames
 from swarmlab.plugin.hosting.muting import call_muted
-from swarmlab.plugin.hosting.plain_form import is_sample_size
+from swarmlab.plugin.hosting.plain.view_reader import is_sample
 from swarmlab.plugin.hosting.plugin_notes import PluginNotes, is_shipped
 from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
@@ -41,6 +41,7 @@ from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
 )
 from swarmlab.plugin.hosting.result_forms import check_type
+from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.plugin.hosting.validation import (
     call_located,
     validate_costs,
@@ -77,6 +78,10 @@ class HookCalls:
 
     #: The first round that a plan or a timed refusal has requested since the scheduler has cleared it.
     retry_at: api.Instant | None = None
+    #: `GroupLadders.recall`, while the tasks of a group are placed one by one.
+    recall: Callable[[HookFunction, Group, ClusterView, Callable[[], Any]], Any] | None = None
+    #: The time limit of the running live round, while its groups are placed.
+    pause: RoundPause | None = None
 
     def __init__(self, caller: PluginCaller, registry: PluginRegistry) -> None:
         self.caller = caller
@@ -174,9 +179,8 @@ class HookCalls:
         """Return the scores of the group's strategy, then those of each plugin."""
         strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
         parts: list[Scores] = []
-        if type(strategy).score is not Strategy.score:
-            own = (HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")),)
-            for _, scores in self._call_hooks(own, "score", validate_scores, group, view):
+        if (own := find_own_score(strategy)) is not None:
+            for _, scores in self._call_hooks((own,), "score", validate_scores, group, view):
                 parts.append(replace(scores, decides=False) if scores.decides else scores)  # It breaks the ties.
         if scorers:
             parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view))
@@ -264,6 +268,12 @@ class HookCalls:
         self.plugin_notes.on_result("swarmlab_rebalance", hook, moves.moves, None, view)
         return moves
 
+    def call_for_group(self, function: HookFunction, hook: str, group: Group, work: Callable[[], _T]) -> _T | None:
+        """Return the result of `work`, which runs the code of a hook; None if that is blocked or fails."""
+        scope = to_scope(hook, group.service_name) if hook in GROUP_HOOKS else ""
+        call = partial(self.plugin_notes.record, function.plugin, work)
+        return self.caller.call(call, function.plugin, hook, None, is_last=False, scope=scope)
+
     def _call_hooks(
         self,
         functions: Sequence[HookFunction],
@@ -282,7 +292,9 @@ class HookCalls:
         for one in functions:
             call = partial(_call_hook, one, arguments, check)
             is_own = not is_shipped(one.function)
-            if is_own and group is not None and is_sample_size(group):
+            if self.recall is not None and group is not None and view is not None:
+                call = partial(self.recall, one, group, view, call)
+            if is_own and group is not None and is_sample(group):
                 call = partial(call_muted, call)
             if is_own or hook != "score":  # Shipped strategies read labels that a cluster need not have.
                 call = partial(self.plugin_notes.record, one.plugin, call)
@@ -293,6 +305,12 @@ class HookCalls:
                 self.plugin_notes.on_result(hook, one, result, group, view)
             if result is not None:
                 yield one.plugin, result
+
+
+def find_own_score(strategy: Strategy) -> HookFunction | None:
+    """Return the method `score` of the strategy as a hook; None if it has none of its own."""
+    has_score = type(strategy).score is not Strategy.score
+    return HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")) if has_score else None
 
 
 def _select_terms(group: Group, given: object, nodes: int, plugin: str) -> tuple[Term, ...]:

@@ -314,7 +314,8 @@ class Host(HookCalls):
 
     def list_notes(self) -> list[tuple[str, str]]:
         """Return (strategy or plugin, note) for all that has run without a fault, but probably not as it was meant."""
-        return [*self.registry.uncalled_hooks, *self.plugin_notes.list_notes()]
+        real_inputs = [] if self.real_time else self.registry.real_inputs
+        return [*self.registry.uncalled_hooks, *real_inputs, *self.plugin_notes.list_notes()]
 
     @property
     def shortcuts(self) -> PlanShortcuts | None:

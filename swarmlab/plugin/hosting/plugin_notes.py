@@ -100,8 +100,10 @@ class PluginNotes:
         return [
             (kind, name)
             for kind, name in unknown
-            if (kind != "node label" or (kind, to_label_key(name)) not in self._known)
+            if kind != "remark"
+            and (kind != "node label" or (kind, to_label_key(name)) not in self._known)
             and (kind != "kind of task" or ("service", name) not in self._known)
+            and (kind != "service" or ("kind of task", name) not in self._known)
         ]
 
     def on_result(self, hook: str, function: HookFunction, result: Any, group: Group | None, view: ClusterView) -> None:
@@ -132,6 +134,10 @@ class PluginNotes:
         if hint and function.arguments and not function.is_plain:
             text += f"; {hint}"
         notes[hook] = "" if has_effect else f"{hook} {text}"
+
+    def has_effect(self, plugin: str, hook: str) -> bool:
+        """Return whether a result of the hook has had an effect."""
+        return self._notes[plugin].get(hook) == ""
 
     def _examine_tie(self, plugin: str, term: Term) -> None:
         self._ties[plugin].add((term.owner, term.service))
@@ -190,6 +196,7 @@ class PluginNotes:
         """Yield (strategy or plugin, note), the probable causes first."""
         self._read_nodes()
         for plugin, used in sorted(self._used.items()):
+            yield from [(plugin, text) for kind, text in sorted(used) if kind == "remark"][:MOST_UNKNOWN]
             for kind, name in self._find_unknown(used)[:MOST_UNKNOWN]:
                 name = name.removeprefix("node.labels.")
                 near = get_close_matches(name, sorted(other for own, other in self._known if own == kind)[:2000], 1)
@@ -209,7 +216,7 @@ def _is_pile(group: Group, view: ClusterView, placement: Placement) -> bool:
     if not group.service or len(placement.nodes) != 1:
         return False
     there: int = view.nodes.tasks_of(group.service).item(placement.nodes.item()) + placement.total
-    return there > 1 and any(there >= each.replicas for each in view.find_services(group.service))
+    return there > 1 and any(there >= each.replicas for each in view._find_services(group.service))
 
 
 def _describe_overruled(part: Scores, what: str, strategy: Strategy) -> str:

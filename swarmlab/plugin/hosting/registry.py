@@ -228,6 +228,13 @@ class PluginRegistry:
         return merge_uncalled([*self._plugin_usages, *self.strategy_usages])
 
     @property
+    def real_inputs(self) -> list[tuple[str, str]]:
+        """(strategy or plugin, note) for each of `HookUsage.real_inputs`."""
+        return [
+            (name, text) for name, usage in (*self._plugin_usages, *self.strategy_usages) for text in usage.real_inputs
+        ]
+
+    @property
     def strategy(self) -> Strategy:
         """Strategy of the cluster: places everything without a choice of its own."""
         return self._default.strategy

@@ -6,50 +6,30 @@ code whose results change with each task. And a preference that *decides* must h
 **The idea.** Each task is one step. The host calls the hooks, and refuses all nodes but those with the best deciding
 scores. The strategy chooses among the rest. A strategy that plans a batch as a whole does that first, and each step
 takes a node of its plan if it can. Groups whose code declares that it needs no steps take none; see `shortcuts`.
+Code that is provably pure is called seldom, and many steps are taken at once; see `look_ahead`.
 """
 
-from abc import abstractmethod
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals
+from swarmlab.plugin.decisions import Flags, Ints, Placement, Plan, Refusals
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.hook_calls import HookCalls
+from swarmlab.plugin.hosting.jumps import GroupJumps
+from swarmlab.plugin.hosting.look_ahead import GroupLadders
 from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.shortcuts import find_changing, needs_single_tasks, places_singly
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.hosting.validation import call_located, validate_plan
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
-
-class StepwiseView(ClusterView):
-    """The members of the scheduler's view that only the host uses."""
-
-    @abstractmethod
-    def after(self, change: Plan | Placement | Moves | Move) -> "StepwiseView": ...
-
-    @abstractmethod
-    def after_steps(self, placement: Placement) -> "StepwiseView":
-        """Return `after` for a placement whose tasks were checked one by one."""
-
-    @abstractmethod
-    def is_stepwise(self, placement: Placement) -> bool:
-        """Return whether `after_steps` has got this placement."""
-
-    @abstractmethod
-    def read_filters(self, group: Group) -> Sequence[Refusals]:
-        """Return the results of the plugins' filters."""
-
-    @abstractmethod
-    def with_step(self, group: Group, one: Group, refusals: Sequence[Refusals]) -> ClusterView:
-        """Return the view for `one` task of the group, with the group's scores and these results of filters."""
-
-    @abstractmethod
-    def find_tied_room(self, group: Group) -> Ints | None:
-        """Return the `capacity` of the group if that looks ahead to tasks which must be with it; else None."""
+#: Fewest tasks of a group for which ladders are computed.
+LEAST_AHEAD = 3
 
 
 class StepwisePlanner:
@@ -65,6 +45,7 @@ class StepwisePlanner:
         )
         self._has_plain_method = any(has_plain_form(each) for each in (strategy.place, strategy.score))
         self._retries: list[int | float | None] = []
+        self._pause = calls.pause if self._is_singly and not is_trial else None
 
     def plan(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return the plans for the batches of `groups`, as one."""
@@ -95,6 +76,8 @@ class StepwisePlanner:
             return self._follow(self._call_place(groups, view), groups, view)
         placements: list[Placement] = []
         for group in groups:
+            if self._stops(group):
+                continue
             room = view.capacity(group)
             if not np.count_nonzero(room) or (group.job and room.sum() < group.count):
                 continue
@@ -106,7 +89,12 @@ class StepwisePlanner:
             elif placement := self._take_steps(group, view, group.count):
                 placements.append(placement)
                 view = view.after_steps(placement)
+            if self._pause is not None and any(each.total for each in placements[-1:]):
+                self._pause.has_placed = True
         return Plan(tuple(placements))
+
+    def _stops(self, group: Group) -> bool:
+        return self._pause is not None and self._pause.stops(group)
 
     def _examine(self, group: Group, view: ClusterView, room: Ints, placement: Placement | None) -> Placement | None:
         """Add the notes about a placement, and return it."""
@@ -180,28 +168,52 @@ class StepwisePlanner:
         refusals, tied_room = view.read_filters(group), view.find_tied_room(group)
         changing -= self._find_group_filters(group, one, view, changing)
         fixed = [each for each in refusals if each.plugin not in changing]
-        steps, (held, wanted) = list[Placement](), np.zeros((2, len(view.nodes)), np.int64)
+        steps, (held, wanted), left = list[Placement](), np.zeros((2, len(view.nodes)), np.int64), count
         if planned is not None:
             wanted[planned.nodes] = planned.counts
-        while len(steps) < count:
-            if steps:
-                view = view.after(steps[-1])
-            if steps and changing:
-                refusals = [*fixed, *self._calls.filter(replace(group, count=group.count - len(steps)), view, changing)]
-            step = self._take_step(
-                group, one, view, refusals, wanted - held, None if tied_room is None else held < tied_room
-            )
-            if step is None:
-                break
-            steps.append(step)
-            held[step.nodes] += 1
-        if not steps or (group.job and len(steps) < count):
+        with self._looking_ahead(group, view, count, changing) as ladders:
+            is_free = planned is None and tied_room is None
+            jumps = GroupJumps(group, ladders, self._call_place) if ladders and is_free else None
+            while left:
+                if steps:
+                    if self._pause is not None:
+                        self._pause.has_placed = True
+                    if self._stops(group):
+                        break
+                    view = view.after(steps[-1])
+                    if ladders:
+                        ladders.follow(view, held, left)
+                    if changing:
+                        rest = replace(group, count=group.count - count + left)
+                        refusals = [*fixed, *self._calls.filter(rest, view, changing)]
+                tied = None if tied_room is None else held < tied_room
+                # The first task and the last one take a step, which adds the notes.
+                step = jumps.take(view, refusals, left - 1) if jumps and steps and left > 1 else None
+                if (step := step or self._take_step(group, one, view, refusals, wanted - held, tied)) is None:
+                    break
+                steps.append(step)
+                held[step.nodes] += step.counts
+                left -= step.total
+        if not steps or (group.job and left):
             return None
-        steps.sort(key=lambda step: step.nodes.item())
+        steps.sort(key=lambda step: step.nodes.item(0))
         families = [family for family in steps[0].devices if all(family in step.devices for step in steps)]
         return Placement.of(
             group.id, held, {family: tuple(step.devices[family][0] for step in steps) for family in families}
         )
+
+    @contextmanager
+    def _looking_ahead(
+        self, group: Group, view: ClusterView, count: int, filters: Collection[str]
+    ) -> Iterator[GroupLadders | None]:
+        """Let ladders answer the calls for the group in this context, if it has enough tasks for that."""
+        calls, before = self._calls, self._calls.recall
+        ladders = GroupLadders(calls, self._strategy, group, view, filters) if count >= LEAST_AHEAD else None
+        calls.recall = ladders.recall if ladders else None
+        try:
+            yield ladders
+        finally:
+            calls.recall = before
 
     def _take_step(
         self,

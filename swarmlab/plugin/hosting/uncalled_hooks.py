@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from swarmlab.plugin.hosting.file_import import find_import
 from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS
 from swarmlab.plugin.hosting.loading import split_spec
+from swarmlab.plugin.hosting.named_values import list_real_inputs
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.strategy import Strategy
 
@@ -33,6 +34,8 @@ class HookUsage(NamedTuple):
     #: Keys of those that it uses.
     called: tuple[str, ...] = ()
     uncalled: tuple[UncalledHook, ...] = ()
+    #: Notes for a simulation about the clocks and generators that it does not control.
+    real_inputs: tuple[str, ...] = ()
 
 
 def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
@@ -102,7 +105,12 @@ class _HookInspector:
                 )
         marked = [_to_key(function) for _, _, function, is_marked in _list_hooks(subject) if is_marked]
         called = [key] if self._is_strategy else marked
-        return HookUsage(tuple(called), tuple(one for one in uncalled if one.key not in called))
+        functions = [function for _, _, function, is_marked in _list_hooks(subject) if is_marked]
+        if self._is_strategy:
+            own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in Strategy.__mro__))
+            functions = [member for cls in own for member in vars(cls).values()]
+        uncalled = [one for one in uncalled if one.key not in called]
+        return HookUsage(tuple(called), tuple(uncalled), tuple(list_real_inputs(functions, subject)))
 
     def _describe_members(self, owner: Any) -> Iterator[UncalledHook]:
         is_module = owner is self._module

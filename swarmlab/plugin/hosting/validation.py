@@ -53,7 +53,7 @@ _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
 _FLOAT64 = np.dtype(np.float64)
 #: Stands for infinity, so that sums of scores stay numbers.
-_LARGEST_SCORE = 1e100
+LARGEST_SCORE = 1e100
 #: Arguments of the methods of a strategy that decide.
 _METHODS = {
     "score": ("group", "nodes", "view"),
@@ -255,7 +255,7 @@ def validate_scores(given: object, n: int, plugin: str) -> Scores:
         at = int(np.flatnonzero(~((values >= low) & (values <= high)))[0])
         wanted = "a number" if given.decides else "0.0 to 1.0"
         raise InvalidResult(f"its score of node {at} of {n} is {values[at]}, wanted {wanted}")
-    values = values.clip(-_LARGEST_SCORE, _LARGEST_SCORE) if given.decides else values
+    values = values.clip(-LARGEST_SCORE, LARGEST_SCORE) if given.decides else values
     return Scores(read_only(values), float(given.weight), plugin, "", bool(given.decides))
 
 

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
+from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Name of the shortage that explains why a gang or a job waits.
@@ -23,12 +24,15 @@ class GangPlan(NamedTuple):
     waiting: Mapping[str, api.Shortage]
 
 
-def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host) -> GangPlan:
+def plan_with_gangs(
+    requested: Sequence[Group], view: SchedulerView, host: Host, pause: RoundPause | None = None
+) -> GangPlan:
     """Return the strategies' plans for `requested`, without the gangs and jobs that cannot be placed as a whole.
 
     Strategies get all of them at first, also those without room, so that they can let later ones wait. If one is placed
     in part, they plan again without it, and without all that are larger than the free room. Others that were placed in
-    part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist.
+    part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist. Only a
+    plan without gangs and jobs ends at the `pause`.
     """
     #: {("job" or "gang", name): its groups}
     units: dict[tuple[str, str], list[Group]] = {}
@@ -42,7 +46,11 @@ def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host)
     units |= {(GANG, name): groups for name, groups in gangs.items()}
     groups = view.order_tied(requested)
     if not units:
-        return GangPlan(host.plan_groups(groups, view), {})
+        host.pause = pause
+        try:
+            return GangPlan(host.plan_groups(groups, view), {})
+        finally:
+            host.pause = None
     waiting, attempts = dict[str, api.Shortage](), Counter[str]()
     dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
     while True:

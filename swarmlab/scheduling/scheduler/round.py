@@ -37,6 +37,7 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
+from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.data_nodes import WAITS_FOR_ROOM, DataHome, find_longest_wait
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.facts.task_states import UNCHECKED, created_at
@@ -86,11 +87,13 @@ from swarmlab.scheduling.scheduler.filters import count_shortages, pending_code,
 from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.scheduling.scheduler.pods.pod_batches import merge_steps
+from swarmlab.scheduling.scheduler.tied_groups import sort_rivals
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
 ENDED = "task was stopped before it had a node"
+_AFTER = " after "
 #: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
 RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
 #: How often such a move is checked.
@@ -117,8 +120,10 @@ class SchedulingRound:
         self.retry_after: api.Duration | None = None
         #: When the first limited wait for data ends; None if there is none.
         self.retry_at: api.Instant | None = None
-        #: Ids of the groups that their strategy is still planning.
+        #: Ids of the groups that a later round decides. "ID after N": all but its first N tasks.
         self.deferred: tuple[str, ...] = ()
+        deadlines = host.caller.deadlines
+        self._pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         self._columns = columns
         self._view = view
         self._snapshot = view.snapshot
@@ -167,10 +172,13 @@ class SchedulingRound:
         self._put_off = deferred
         self._leaving = dict(self._find_leaving())
         self._count_on_nodes(self._leaving.values(), 1)
-        for batch in preassigned:
-            with self._in_place_of(batch.tasks if self._leaving else ()):
-                self._confirm(batch, pending_tasks)
+        smaller, larger = self._find_rivals(unassigned, preassigned, pending_tasks)
+        self._confirm_all([batch for batch in preassigned if batch.id not in larger], pending_tasks)
         unassigned = self._place_singles(unassigned, successors, pending_tasks)
+        if larger:
+            rest = self._place_apart([batch for batch in unassigned if batch.id in smaller], pending_tasks)
+            unassigned = [*(each.batch for each in rest), *(each for each in unassigned if each.id not in smaller)]
+            self._confirm_all([batch for batch in preassigned if batch.id in larger], pending_tasks)
         for old in find_tasks_to_stop(self._view, self._blocked):
             self.actions.append((api.Update(replace(old, desired_state=api.TaskState.SHUTDOWN)),))
         if self._host.hooks.queues:
@@ -187,6 +195,27 @@ class SchedulingRound:
         self._count_on_nodes([self._leaving.pop(task.id) for task in moving if task.id in self._leaving], -1)
         for task in moving:
             self._move(task)
+
+    def _find_rivals(
+        self, unassigned: Sequence[TaskBatch], preassigned: Sequence[TaskBatch], pending_tasks: PendingTasks
+    ) -> tuple[set[str], set[str]]:
+        """Return the ids of the unassigned batches that go before a preassigned rival, and those of these rivals."""
+        if not (unassigned and preassigned and self._view.has_rivals):
+            return set(), set()
+        is_queued = bool(self._host.hooks.queues)
+        batches = (batch for batch in unassigned if not (is_queued and job_of(batch.tasks[0])))
+        free = [group for batch in batches if (group := self._to_group(batch, pending_tasks))]
+        smaller, larger = set[str](), set[str]()
+        for group in filter(None, (self._to_group(batch, pending_tasks) for batch in preassigned)):
+            ordered = sort_rivals([group, *free], {}, self._view)
+            if before := ordered[: ordered.index(group)]:
+                smaller, larger = smaller.union(each.id for each in before), larger | {group.id}
+        return smaller, larger
+
+    def _confirm_all(self, batches: Iterable[TaskBatch], pending_tasks: PendingTasks) -> None:
+        for batch in batches:
+            with self._in_place_of(batch.tasks if self._leaving else ()):
+                self._confirm(batch, pending_tasks)
 
     def _place_singles(
         self,
@@ -424,7 +453,7 @@ class SchedulingRound:
         """Have the strategies place all groups at once. Return the tasks that are left."""
         groups: dict[str, Group] = {}
         left: dict[str, TaskBatch] = {}
-        for batch in (batch for batch in queue if batch.id not in self._put_off):
+        for batch in self._omit_deferred(queue):
             group = self._to_group(batch, pending_tasks)
             if group is not None:
                 groups[group.id], left[group.id] = group, batch
@@ -449,14 +478,26 @@ class SchedulingRound:
             return self._host.caller.run_untimed(lambda: record_placement(view, group, placement, self._host, strategy))
 
         with self._view.observing(note):
-            parts, held = plan_with_gangs(requested, self._view, self._host)
+            parts, held = plan_with_gangs(requested, self._view, self._host, self._pause)
             self._execute(parts, groups, left, recorded)
+        for name in sorted(self._pause.stopped.intersection(groups)) if self._pause else ():
+            placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
+            self.retry_after = api.MILLISECOND
+            self.deferred += (f"{name}{_AFTER}{placed}" if placed else name,)
         return [
             UnplacedTasks(group, left[group.id], strategy, held.get(group.id))
             for own, _, strategy in parts
             for group in own
             if left[group.id].tasks
         ]
+
+    def _omit_deferred(self, batches: Iterable[TaskBatch]) -> Iterable[TaskBatch]:
+        """Return the tasks that the recorded round has decided, in a round that repeats it."""
+        if not self._put_off:
+            return batches
+        counts = {name: int(count or 0) for name, _, count in (each.partition(_AFTER) for each in self._put_off)}
+        parts = (batch.split(counts[batch.id])[0] if batch.id in counts else batch for batch in batches)
+        return (part for part in parts if part.tasks)
 
     def _give_reason(self, unplaced: UnplacedTasks, pending_tasks: PendingTasks) -> None:
         group, batch, strategy, shortage = unplaced

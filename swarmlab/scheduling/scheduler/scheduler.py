@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -39,6 +40,7 @@ from swarmlab.scheduling.scheduler.backlog import Backlog
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
+from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
 from swarmlab.scheduling.scheduler.data_return import DATA
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
@@ -569,6 +571,10 @@ class SchedulerColumns(NodeColumns):
     ) -> tuple[RepeatedFailure, ...]:
         changes = tuple(changes)
         self.affinity_index.apply_commit(changes)
+        if (lists := self._node_cache.get(NodeTaskLists)) is not None:
+            formerly_pending = tuple(formerly_pending)
+            states = (state for change in changes for state in (change.old, change.object))
+            lists.apply_commit(self.version, view.version, chain(states, formerly_pending))
         return super().apply_commit(view, changes, formerly_pending)
 
     def follow(self, view: Snapshot) -> None:

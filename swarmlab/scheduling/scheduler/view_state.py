@@ -6,7 +6,10 @@ from collections.abc import Callable, Mapping, Set
 from functools import cached_property
 from typing import Generic
 
+from msgspec.structs import replace
+
 from swarmlab import api
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import (
     Group,
     Host,
@@ -44,7 +47,6 @@ class SharedViewState(Generic[View]):
         affinity_index: AffinityIndex,
     ) -> None:
         self.base, self.serial = base, next(_SERIALS)
-        self.task_lists: NodeTaskLists | None = None
         self.rng = rng
         self.host = host
         self.affinity_index = affinity_index
@@ -76,6 +78,34 @@ class SharedViewState(Generic[View]):
         #: No node takes a group for which the rule of a plugin fails: a move can wait.
         self.needs_all_rules = False
         self.find_targets: Callable[[View, TaskView], EqualTargets] | None = None
+
+    @cached_property
+    def serials(self) -> tuple[int, int, int]:
+        """As `ClusterView._serials`."""
+        base, draw = self.base, _SERIALS.__next__
+        return self.serial, base.cached("serial", draw), base.facts.get("serial", draw, base.view.table(api.Service))
+
+    @cached_property
+    def task_lists(self) -> NodeTaskLists:
+        return self.base.cached(NodeTaskLists, lambda: NodeTaskLists(self.base.node_rows.index, self.snapshot.version))
+
+    @property
+    def snapshot(self) -> Snapshot:
+        return self.base.view
+
+    @property
+    def now(self) -> api.Instant:
+        return self.base.now
+
+    @property
+    def replaced(self) -> Mapping[api.TaskId, api.TaskId]:
+        return self.base.replaced
+
+    def convert_task(self, task: api.Task) -> TaskView:
+        """Return a stored task as strategies see it, and add it to `task_views`."""
+        seen = self.task_cache.convert(task, self.base.now)
+        seen = self.task_views[task.id] = replace(seen, replaced=True) if task.id in self.base.replaced else seen
+        return seen
 
     @cached_property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:

@@ -46,6 +46,7 @@ def scheduler_bench(
     distinct: bool = False,
     all_hooks: bool = False,
     own_process: bool = False,
+    plugin: Sequence[str] = (),
     constraints: Sequence[str] = ("node.labels.tier != none",),
 ) -> dict[str, Any]:
     """Measure the time from the start of a leader until all pending tasks are assigned.
@@ -62,6 +63,7 @@ def scheduler_bench(
         distinct: Make all tasks without a service different, so that each is a separate task group.
         all_hooks: Load a plugin that implements all hooks, in addition to the default plugins.
         own_process: Run what does not ship with swarmlab in a process, as a live cluster and `ab` do.
+        plugin: Further plugins.
         constraints: Placement constraints of each task.
 
     Returns:
@@ -72,7 +74,7 @@ def scheduler_bench(
     Raises:
         RuntimeError: Not all tasks were placed.
     """
-    plugins = with_default_plugins([ALL_HOOKS] if all_hooks else [])
+    plugins = with_default_plugins([ALL_HOOKS, *plugin] if all_hooks else plugin)
     with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()))) as process:
         catalog = load_installed(process if own_process else None)
         run = BenchScheduler(Host.load(strategy, plugins, strict=True, catalog=catalog), seed)

@@ -23,7 +23,8 @@ def scheduler_arguments(parser: Parser) -> None:
     parser.switch("--one-off", "create tasks without a service")
     parser.switch("--distinct", "with --one-off: make all tasks different, so that none are scheduled as a group")
     parser.switch("--all-hooks", "load a plugin that implements every hook")
-    parser.switch("--own-process", "run this plugin, and a strategy from a file, in a process, as a live cluster does")
+    parser.switch("--own-process", "run this plugin, and code from files, in a process, as a live cluster does")
+    parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
     parser.value("--strategy", "NAME|FILE:CLASS", "strategy that places the tasks (default spread)")
 
 

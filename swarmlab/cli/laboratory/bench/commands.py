@@ -35,8 +35,10 @@ def scheduler(options: argparse.Namespace) -> None:
         raise UsageError("--one-off and --services cannot be combined")
     if options.distinct and not options.one_off:
         raise UsageError("--distinct needs --one-off")
-    if options.own_process and not options.all_hooks and ".py" not in (options.strategy or ""):
-        raise UsageError("--own-process needs --all-hooks or a --strategy from a file; what ships runs inside")
+    if options.own_process and not options.all_hooks and ".py" not in f"{options.strategy} {options.plugin}":
+        raise UsageError(
+            "--own-process needs --all-hooks or a --strategy or --plugin from a file; what ships runs inside"
+        )
     from swarmlab.studies.bench import scheduler_bench
 
     result = _call(scheduler_bench, options, services=0 if options.one_off else options.services or 1)

@@ -34,10 +34,12 @@ from swarmlab.plugin import (
     hookimpl,
 )
 from swarmlab.plugin.hosting.circuit_breaker import CodeInterrupted, LimitExceeded
+from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.hosting.processes.call_alarm import CallInterrupted, run_interruptible
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
+    LADDER,
     RULES,
     SERVER,
     Answer,
@@ -227,7 +229,7 @@ class PluginProcess:
         Raises:
             PluginError: It raised an exception, or its result has a wrong type.
         """
-        hook = _HOOK_NAMES.get(method) or to_hook_name(method)
+        hook = _HOOK_NAMES.get(method) or to_hook_name(method.removesuffix(LADDER))
 
         def call(connection: "_ProcessConnection") -> Any:
             if remote.number not in connection.created:
@@ -514,7 +516,12 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
         def call(self: Any, *arguments: Any) -> Any:
             return (_ACTIVE.get() or loader).call(self.remote, name, arguments, result, described.methods[name])
 
-        vars(call).update(remote_location=described.methods[name], is_plain=name in described.plain)
+        def compute_ladder(self: Any, *arguments: Any) -> Any:
+            return (_ACTIVE.get() or loader).call(self.remote, name + LADDER, arguments, ResultLadder)
+
+        vars(call).update(
+            remote_location=described.methods[name], is_plain=name in described.plain, compute_ladder=compute_ladder
+        )
         return call
 
     keyword = inspect.Parameter.KEYWORD_ONLY
@@ -548,9 +555,11 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
             found = (_ACTIVE.get() or loader).call(remote, called, arguments, result, location)
             return _to_limits(found) if name == "swarmlab_limit" else found
 
-        vars(call).update(
-            arguments=tuple(names), position=position, remote_location=location, is_plain=called in described.plain
-        )
+        def compute_ladder(*arguments: Any) -> Any:
+            return (_ACTIVE.get() or loader).call(remote, called + LADDER, arguments, ResultLadder)
+
+        vars(call).update(arguments=tuple(names), position=position, remote_location=location)
+        vars(call).update(is_plain=called in described.plain, compute_ladder=compute_ladder)
         # The arguments of a queue are not those of its hook.
         declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]

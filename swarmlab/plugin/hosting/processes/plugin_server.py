@@ -10,7 +10,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from functools import cache, cached_property, partial
 from typing import Any, get_args
@@ -39,12 +39,14 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.file_import import use_source
+from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     collect_hook_implementations,
     is_simulation_only,
     is_site_model,
 )
+from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.loading import (
     is_file,
     is_strategy,
@@ -60,6 +62,7 @@ from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
+    LADDER,
     RULES,
     SERVER,
     Answer,
@@ -123,7 +126,7 @@ _SHARED = frozenset(
     (
         *("version", "now", "options", "real_time", "services", "ids", "hostnames", "cpu_total", "memory_total"),
         *("ready", "suspect", "on_hold", "label", "domain", "generic_kinds", "generic_total", "device_families"),
-        *("devices_total", "family_total", "run_times", "serial", "to_list", "find_services"),
+        *("devices_total", "family_total", "run_times", "_serials", "to_list", "_find_services"),
     )
 )
 
@@ -154,6 +157,17 @@ class PluginServer(PluginConnection):
             call = self.receive()
             assert isinstance(call, Call), "nothing was called"
             self.serve(call)
+
+    def call(self, target: int, name: str, arguments: Sequence[Any], result: Any) -> Any:
+        try:
+            return super().call(target, name, arguments, result)
+        except KeyError:
+            # A manager of release 0.6 may still run after its package was replaced on disk.
+            if name == "_serials":
+                return (super().call(target, "serial", (), int),) * 3
+            if name in ("_serial", "_find_services", "_list_node_tasks"):
+                return super().call(target, name.removeprefix("_"), arguments, result)
+            raise
 
     def write(self, message: bytes) -> None:
         self._messages.send(message)
@@ -201,6 +215,11 @@ class PluginServer(PluginConnection):
         if call.target == SERVER:
             function = getattr(self, call.name)
             return function(*self.decode(call.arguments, types_of(function)[0]))
+        if call.name.endswith(LADDER):
+            strategy = self._strategies.get(call.target)
+            scored = strategy and find_own_score(strategy)
+            hook = scored or self._plugins[call.target][call.name.removesuffix(LADDER)]
+            return compute_ladder(hook, *self.decode(call.arguments, types_of(compute_ladder)[0][1:]))
         if call.target in self._strategies:
             function = getattr(self._strategies[call.target], call.name)
             types, result = types_of(getattr(Strategy, call.name))
@@ -438,7 +457,7 @@ class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
     """A node table of the manager."""
 
     def __len__(self) -> int:
-        return len(self.ids)
+        return len(self.ready)  # An array is sent faster than the ids.
 
     def __getitem__(self, index: int) -> NodeView:
         node: NodeView = self._bind(copy(super().to_list()[index]), index % len(self))

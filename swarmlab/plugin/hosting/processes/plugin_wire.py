@@ -21,7 +21,7 @@ from swarmlab.plugin.hosting.queues.job_placer import JobPlacer
 from swarmlab.plugin.hosting.queues.pool import PoolLoop
 from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
 from swarmlab.plugin.hosting.uncalled_hooks import HookUsage
-from swarmlab.plugin.names import NameKind, record_name
+from swarmlab.plugin.names import NameKind, record_name, record_remark
 
 #: Extension types of msgpack: an array of numbers, and one of strings.
 _NUMBERS, _TEXTS = 1, 2
@@ -31,12 +31,14 @@ SERVER = 0
 LARGEST_REQUEST = 1 << 16
 #: Call of the `PoolLoop` of a queue.
 ADVANCE_POOL = "advance_pool"
+#: End of the name of a call of `compute_ladder`; before it stands that of the hook or method.
+LADDER = " ladder"
 #: State of a `random.Random`.
 RngState = tuple[int, tuple[int, ...], float | None]
 #: Beginning of the names of calls that read `ClusterView.move_rules`.
 RULES = "move_rules."
-#: Private members that answer at once what plugins read in loops.
-_BULK_READS = ("_find_equal_targets", "_list_task_counts")
+#: Private members that answer at once what plugins read in loops, and those on which the plain form is built.
+_BULK_READS = ("_find_equal_targets", "_list_task_counts", "_serial", "_serials", "_find_services", "_list_node_tasks")
 #: Calls of `ClusterView.after`, by the type of their argument.
 BRANCHES: Mapping[str, type[Any]] = {
     "after_plan": Plan,
@@ -73,6 +75,8 @@ class Answer(msgspec.Struct, tag="answer", array_like=True, frozen=True):
     value: msgspec.Raw
     #: The names that the plugin has used; see `record_name`.
     names: tuple[tuple[NameKind, str], ...] = ()
+    #: Those of the kind "remark", which earlier managers do not know.
+    remarks: tuple[str, ...] = ()
 
 
 class CallError(msgspec.Struct, tag="failure", array_like=True, frozen=True):
@@ -267,7 +271,9 @@ class PluginConnection(ABC):
             match self.receive():
                 case Call() as call:
                     self.serve(call)
-                case Answer(value, names):
+                case Answer(value, names, remarks):
+                    for text in remarks:
+                        record_remark(text)
                     for kind, used in names:
                         record_name(kind, used)
                     return self._to_result(value, result)
@@ -294,8 +300,10 @@ class PluginConnection(ABC):
         self._send(answer)
 
     def _to_answer(self, result: Any) -> Answer:
+        used = self.list_used_names()
+        names = tuple((kind, name) for kind, name in used if kind != "remark")
         try:
-            return Answer(self.encode(result), self.list_used_names())
+            return Answer(self.encode(result), names, tuple(text for kind, text in used if kind == "remark"))
         except (NotImplementedError, OverflowError, TypeError) as error:
             raise InvalidResult(f"gave a result of a wrong type: {error}") from None
 

@@ -1,0 +1,1 @@
+"""The objects of the plain form, and the calls of functions that take them."""

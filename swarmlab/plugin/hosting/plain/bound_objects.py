@@ -1,0 +1,194 @@
+"""The classes of the objects that plain code gets. They read the cluster through the reader of the running call.
+
+A *stand-in* is a task that is not stored on a node: one that is being placed, or one that a goal or a metric assumes.
+A member that is unknown for it raises an error.
+"""
+
+from collections.abc import Callable
+from enum import IntEnum
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any, NoReturn, TypeVar
+
+from swarmlab import api
+from swarmlab.plugin.names import record_name, record_remark
+from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
+
+_C = TypeVar("_C", bound=type)
+_NO_ID = "it reads task.id of a task that is being placed, which is empty until the task has its node"
+_NO_NAME = "it reads task.name of a replica that is being placed, which has no slot yet; use task.service"
+
+
+def _with_members(**members: Callable[[Any], object]) -> Callable[[_C], _C]:
+    """Return a decorator that replaces fields of a class by these properties."""
+
+    def replace_fields(cls: _C) -> _C:
+        for name, read in members.items():
+            setattr(cls, name, property(read))
+        return cls
+
+    return replace_fields
+
+
+def _lacking(why: str, *names: str) -> Callable[[_C], _C]:
+    """Return a decorator after which these members raise an error."""
+
+    def to_member(name: str) -> Callable[[Any], NoReturn]:
+        return lambda _: _refuse(name, why)
+
+    return _with_members(**{name: to_member(name) for name in names})
+
+
+def _refuse(member: str, why: str) -> NoReturn:
+    raise api.InvalidSpec(f"`{member}` is unknown for {why}")
+
+
+def _read_age(bound: Any) -> int:
+    age: int = bound._stored.age + bound._reader.read_time() - bound._seen_at
+    return age
+
+
+def _read_run_time(task: Any) -> int:
+    passed: int = task._reader.read_time() - task._seen_at
+    return task._stored.run_time + passed if task._stored.state == api.TaskState.RUNNING else 0
+
+
+def _has_slots(task: Any) -> bool:
+    return bool(task._stored.service) and not task._reader.find_service(task._stored.service).mode.startswith("global")
+
+
+def _read_slot(task: Any) -> int:
+    if _has_slots(task):
+        _refuse("slot", "a replica that is being placed: all get their nodes together; use node.count(task.service)")
+    return 0
+
+
+def _read_name(task: Any) -> str:
+    if _has_slots(task):
+        record_remark(_NO_NAME)
+    name: str = task.service
+    return name
+
+
+def _read_id(_: Any) -> str:
+    record_remark(_NO_ID)
+    return ""
+
+
+class _NamedObject:
+    """Compares by id, and equals its name: `node == "w1"` has one meaning. A task also equals its service."""
+
+    __slots__ = ()
+    _reader = property(attrgetter("_objects.reader"))
+
+    def _identify(self: Any) -> tuple[str, str]:
+        return self.name, self.id
+
+    def __eq__(self: Any, other: Any) -> bool:
+        name, own = self._identify()
+        if isinstance(other, str):
+            if isinstance(self, NodeView):
+                record_name("node", other)
+            return other in (name, own or name, getattr(self, "service", name))
+        if not isinstance(other, _NamedObject):
+            return NotImplemented  # A probe must learn that it is compared.
+        return self is other or (type(self) is type(other) and bool(own) and own == other._identify()[1])
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __lt__(self, other: "_NamedObject") -> bool:
+        return self._identify() < other._identify()
+
+    def __hash__(self) -> int:
+        return str.__hash__(self._identify()[0])
+
+    def __format__(self, spec: str) -> str:
+        return format(self._identify()[0], spec)
+
+
+@_with_members(age=_read_age, suspect=lambda node: node._reader.table.suspect.item(node._at))
+class BoundNode(_NamedObject, NodeView, frozen=True):
+    """A node. It lasts until a node changes."""
+
+
+class BoundService(_NamedObject, ServiceView, frozen=True, dict=True, gc=True):
+    """A service."""
+
+
+@_lacking("tasks without a service", "replicas", "mode")
+class BoundKind(BoundService, frozen=True):
+    """Stands for the service of tasks without one."""
+
+    def __repr__(self) -> str:
+        return f"<tasks of the kind {self.name}, labels {dict(self.labels)}>"
+
+    @property
+    def tasks(self) -> list[TaskView]:
+        return [task for task in self._reader.list_tasks() if task.service == self.name]
+
+
+@_with_members(age=_read_age, run_time=_read_run_time)
+class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
+    """A stored task. It lasts until a task of its node changes."""
+
+    @property
+    def active(self) -> bool:
+        return True
+
+
+@_with_members(slot=_read_slot, name=_read_name, id=_read_id)
+@_lacking("a task that is being placed", "local_volumes")
+class PlacedTask(BoundTask, frozen=True):
+    """The stand-in for a task that is being placed, or that the running decision has placed."""
+
+    def _identify(self) -> tuple[str, str]:
+        return self.service, ""
+
+    def __repr__(self) -> str:
+        node = self.node.name if self.node_id else "no node yet"
+        return f"<task {self.service} on {node}, {self.cpus:g} cores and {self.memory_gib:g} GiB>"
+
+
+@_lacking("a task that a goal or a metric assumes", "age", "run_time")
+class AssumedTask(PlacedTask, frozen=True):
+    """The stand-in for a task of a goal's candidate, or for the typical task of a metric."""
+
+
+@_lacking("an assumed task without a service", "service", "name", "labels", "image")
+class NamelessTask(AssumedTask, frozen=True):
+    """The stand-in of which only the size is known."""
+
+    def __repr__(self) -> str:
+        return "<task without a service>"
+
+
+@_lacking(
+    "a task without a service in swarmlab_cost; node.cpus - node.free_cpus has the cores of all tasks",
+    *("reservation", "cpus", "memory_gib"),
+)
+class SizelessTask(NamelessTask, frozen=True):
+    """The stand-in of which a goal knows only that it is there."""
+
+
+class _EnumWord(str):
+    """A state or role as docker writes it, "manager". It also equals its member of the enum."""
+
+    member: IntEnum
+    name: str
+
+    def __eq__(self, other: object) -> bool:
+        return self.member.name == other.upper() if isinstance(other, str) else self.member == other
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    __hash__ = str.__hash__
+
+
+@lru_cache(typed=True)
+def to_word(member: IntEnum) -> str:
+    """Return a state or role as plain code gets it."""
+    word = _EnumWord(member.name.lower())
+    word.member, word.name = member, member.name
+    return word

@@ -1,0 +1,307 @@
+"""Calls a plain function for a hook or method over columns: gives it its objects, and checks what it returns."""
+
+import inspect
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import repeat, zip_longest
+from numbers import Real
+from typing import Any
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Floats, Ints, Move, Moves, Placement, Plan, Refusals, Scores, Trigger
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.named_values import list_keys
+from swarmlab.plugin.hosting.plain.goal_candidates import CandidateReader
+from swarmlab.plugin.hosting.plain.node_probe import NodeCases, SharedResults
+from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
+from swarmlab.plugin.hosting.plain.view_reader import ViewReader, is_sample
+from swarmlab.plugin.hosting.purity import find_doubt
+from swarmlab.plugin.hosting.result_forms import resolve_moves, to_moves
+from swarmlab.plugin.node_contents import NodeContents
+from swarmlab.plugin.objects import NodeView
+from swarmlab.plugin.plain_cluster import PlainCluster
+from swarmlab.plugin.strategy import is_node_local
+from swarmlab.plugin.views import ClusterView
+
+_NUMBER = "a number; float() reads one from a label"
+#: Stands for an infinite first entry of a tuple.
+_HUGE = 1e15
+#: Most candidates whose costs are cached.
+MOST_COSTS = 200_000
+#: With fewer nodes, calling a function for each takes less time than finding the equal ones.
+LEAST_SHARING = 64
+#: A call with a probe takes so many times as long, unless it loops over the cluster.
+PROBE_COST = 3
+#: After a search for equal nodes has found too few, so many calls make none.
+UNSHARED_CALLS = 16
+#: Seconds after which the computation of a ladder is given up. That changes no decision.
+LONGEST_LADDER = 0.25
+#: Why a pure function has no ladder.
+READS_OTHERS = "it reads other nodes, measured usage or, as a filter, a time"
+NEEDS_NODES = "it is slow, fails for some nodes, or uses a node itself, as in `node == other`"
+#: A score may raise these for a node that is refused.
+_EXCUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+#: The result of such a call.
+_FAILED = object()
+
+
+class ResultLadder(api.Value, frozen=True, eq=False, kw_only=True):
+    """The results of a filter or a score for each node (columns) with 0, 1, 2 or more further tasks (rows)."""
+
+    #: Why the function has no ladder; then there are no rows.
+    doubt: str = ""
+    is_pure: bool = True
+    #: For a filter 1 or 0, to allow or refuse. NaN where the result is unknown.
+    rows: Floats | None = None
+    #: As in `Refusals` and `Scores`.
+    reason: str = ""
+    weight: float = 1.0
+    decides: bool = True
+    #: The scores stand for tuples. They have the right order, but must not be added to others.
+    has_tuples: bool = False
+
+
+class PlainCalls:
+    """Calls one plain function. Each method with the name of a hook is its implementation over columns."""
+
+    def __init__(self, function: Callable[..., Any], names: Sequence[str], plugin: str) -> None:
+        self.function, self._names, self._plugin = function, names, plugin
+        self._objects = PlainObjects[ViewReader](partial(list_keys, function))
+        #: The costs of candidates, and the version of the cluster and the rows for which they hold.
+        self._costs: dict[Any, float] = {}
+        self._costs_key: object = None
+        #: Calls until the next search for equal nodes.
+        self._unshared = 0
+
+    def __deepcopy__(self, _: object) -> None:
+        """Leave a copy of the strategy without calls, so that it creates its own."""
+
+    def _prepare(self, view: ClusterView, group: Group | None = None, **others: Any) -> dict[str, Any]:
+        reader = ViewReader(self._objects, view, group)
+        task = reader.bind_next_task(group) if group and "task" in self._names else None
+        return {"cluster": PlainCluster(lambda: self._objects.reader), "task": task, **others}
+
+    def _call(self, arguments: Mapping[str, Any]) -> Any:
+        return self.function(*[arguments[name] for name in self._names])
+
+    def _list_usable(self) -> Ints:
+        """Return the nodes that may get a task."""
+        table = self._objects.reader.table
+        return (table.ready | table.asleep).nonzero()[0]
+
+    def _list_calls(self, arguments: Mapping[str, Any], places: Ints) -> Iterator[tuple[Any, ...]]:
+        """Return the arguments for each of these nodes."""
+        nodes = self._objects.nodes.all
+        usable = nodes if len(places) == len(nodes) else [nodes[at] for at in places.tolist()]
+        columns = [usable if name == "node" else repeat(arguments[name], len(usable)) for name in self._names]
+        return zip(*columns, strict=True)
+
+    def _call_probes(
+        self, arguments: Mapping[str, Any], cases: NodeCases, is_useless: Callable[[int], bool]
+    ) -> SharedResults | None:
+        """Return `NodeCases.call` for a pure function. A call that raises an excusable error has `_FAILED`."""
+        function, given = self.function, [arguments.get(name) for name in self._names]
+        at = self._names.index("node") if "node" in self._names else len(given)
+        before, after, takes_node = given[:at], given[at + 1 :], at < len(given)
+
+        def call(probe: object) -> Any:
+            try:
+                return function(*before, probe, *after) if takes_node else function(*given)
+            except _EXCUSABLE:
+                return _FAILED
+
+        try:
+            return cases.call(call, is_useless)
+        except Exception:  # The calls for the real nodes raise it again, if they get that far.
+            return None
+
+    def _share_calls(self, arguments: Mapping[str, Any], group: Group, places: Ints) -> SharedResults | None:
+        """Return the results of a pure function for these nodes, if that saves many calls, and none of them fails."""
+        self._unshared -= 1
+        if len(places) < LEAST_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
+            return None
+        cases = NodeCases(self._objects.reader, group, places, np.zeros_like(places))
+        cost = 1 if "cluster" in self._names else PROBE_COST
+        shared = self._call_probes(arguments, cases, lambda classes: cost * classes > len(places))
+        self._unshared = UNSHARED_CALLS if shared is None and cost > 1 else 0
+        return None if shared is None or any(each is _FAILED for each in shared.results) else shared
+
+    def _check_results(self, results: Sequence[Any], places: Iterable[int], kinds: Any, wanted: str) -> None:
+        for at, result in zip(places, results, strict=True):
+            if not isinstance(result, kinds) or result != result:  # Only NaN differs from itself.
+                raise InvalidResult(
+                    f"gave {result!r:.60} for the node {self._objects.nodes.all[at].name}, wanted {wanted}"
+                )
+
+    def filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals | None:
+        """Refuse the nodes for which the function returns False. Its docstring is the reason."""
+        try:
+            return self._filter(group, view, options)
+        except Exception:
+            # It needs what only a real task has, and its faults show with those.
+            if is_sample(group) and "task" in self._names:
+                return None
+            raise
+
+    def _filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals:
+        arguments, places, function = self._prepare(view, group, options=options), self._list_usable(), self.function
+        refused = np.zeros(len(self._objects.reader.table), np.bool_)
+        shared = self._share_calls(arguments, group, places)
+        if shared is not None and {*map(type, shared.results)} == {bool}:
+            refused[places] = ~np.array(shared.results, np.bool_)[shared.classes]
+        else:
+            results = [function(*each) for each in self._list_calls(arguments, places)]
+            if {*map(type, results)} != {bool}:
+                # Beside True, None might mean either. But in a live cluster, an error would also lift each False.
+                if not any(results) or view.real_time:
+                    results = [True if each is None else each for each in results]
+                self._check_results(results, places, int | np.bool_, "True to allow it, or False to refuse it")
+            refused[places] = ~np.array(results, np.bool_)
+        return Refusals(refused, self._read_reason(), is_timed=self._objects.reader.has_read_time)
+
+    def _read_reason(self) -> str:
+        reason = (self.function.__doc__ or "").strip().partition("\n")[0].removesuffix(".")
+        return reason or f"refused by {self._plugin}"
+
+    def score(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Scores:
+        """Return the results as scores that decide. Nodes that can get no task need none, and have the lowest."""
+        arguments, places = self._prepare(view, group, options=options), self._list_usable()
+        shared = self._share_calls(arguments, group, places)
+        scores = None if shared is None else self._spread_scores(shared, places)
+        if scores is None:
+            function, results, failed = self.function, list[Any](), list[int]()
+            for each in self._list_calls(arguments, places):
+                try:
+                    results.append(function(*each) or 0)
+                except _EXCUSABLE:
+                    # A score may rely on the filters, as in kube-scheduler. Moves also need that of a full node.
+                    failed.append(len(results) + len(failed))
+                    if not any(refusal.mask[places[failed[-1]]] for refusal in view.refusals(group)):
+                        raise
+            places = np.delete(places, failed) if failed else places
+            scores = self._to_scores(results, places)
+        values = np.full(len(self._objects.reader.table), scores.min() if len(scores) else 0.0)
+        values[places] = scores
+        return Scores(values, decides=True)
+
+    def _spread_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
+        """Return the score of each case, NaN if its call has failed; None if a result is not valid."""
+        kinds = {type(entry) for each in shared.results for entry in (each if type(each) is tuple else (each,))}
+        if not kinds <= {bool, int, float, type(None), object}:
+            return None
+        has_result = np.array([each is not _FAILED for each in shared.results], np.bool_)
+        scores = np.full(len(has_result), np.nan)
+        try:
+            results = [each or 0 for each in shared.results if each is not _FAILED]
+            scores[has_result] = self._to_scores(results, places[shared.firsts[has_result]])
+        except (InvalidResult, OverflowError):
+            return None  # The calls for the real nodes name the first one with such a result.
+        spread: Floats = scores[shared.classes]
+        return spread
+
+    def _to_scores(self, results: Sequence[Any], places: Ints) -> Floats:
+        kinds = {*map(type, results)}
+        if tuple in kinds:
+            results = self._flatten_tuples(results, places)
+        elif not kinds <= {bool, int, float} or math.isnan(sum(results)):
+            self._check_results(results, places, Real | np.bool_, _NUMBER)
+        return np.array(results, np.float64)
+
+    def _flatten_tuples(self, results: Sequence[Any], places: Ints) -> list[float]:
+        """Return the first entry of each tuple, raised a little to keep their order. Missing entries are 0."""
+        if is_node_local(type(getattr(self.function, "__self__", None))):
+            raise InvalidResult("gave a tuple, wanted a number, since the strategy declares is_node_local")
+        columns = [*zip_longest(*(each if type(each) is tuple else (each,) for each in results), fillvalue=0)]
+        for column in columns:
+            if not {*map(type, column)} <= {bool, int, float} or math.isnan(sum(column)):
+                self._check_results(column, places, Real | np.bool_, f"in its tuple {_NUMBER}")
+        rows = [*zip(*columns, strict=True)]
+        values, last = {}, -math.inf
+        for row in sorted(set(rows)):
+            values[row] = max(min(max(row[0], -_HUGE), _HUGE), last)
+            last = values[row] + 1e-8 * max(1, abs(values[row]))
+        return [values[row] for row in rows]
+
+    def look_ahead(
+        self, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, *, is_filter: bool
+    ) -> ResultLadder:
+        """Return the ladder of a filter or a score, with up to `depths` more tasks on each node."""
+        if doubt := find_doubt(self.function, is_plain=True):
+            return ResultLadder(doubt=doubt, is_pure=False)
+        arguments, usable, reader = (
+            self._prepare(view, group, options=options),
+            self._list_usable(),
+            self._objects.reader,
+        )
+        levels, columns = (np.arange(depths.max(initial=0) + 1)[:, None] <= depths[usable]).nonzero()
+        places, end = usable[columns], time.monotonic() + LONGEST_LADDER
+        cases = NodeCases(reader, group, places, levels)
+        shared = self._call_probes(arguments, cases, lambda _: reader.has_read_others or time.monotonic() > end)
+        if reader.has_read_others or (is_filter and reader.has_read_time):
+            return ResultLadder(doubt=READS_OTHERS)
+        if shared is None or (is_filter and {*map(type, shared.results)} != {bool}):
+            return ResultLadder(doubt=NEEDS_NODES)
+        if (values := self._spread_scores(shared, places)) is None:
+            return ResultLadder(doubt=NEEDS_NODES)
+        rows = np.full((depths.max(initial=0) + 1, len(depths)), np.nan)
+        rows[levels, places] = values
+        return ResultLadder(rows=rows, reason=self._read_reason(), has_tuples=tuple in map(type, shared.results))
+
+    def place(self, groups: Sequence[Group], view: ClusterView, options: Mapping[str, Any]) -> Plan:
+        """Return the plan for one task, which is all that the host passes."""
+        [group] = groups
+        arguments, nodes = self._prepare(view, group, options=options), self._objects.nodes
+        places = view.capacity(group).nonzero()[0].tolist()
+        chosen = self._call(arguments | {"nodes": [*map(nodes.all.__getitem__, places)]}) if places else None
+        if chosen is None:
+            return Plan()
+        node = nodes.by_name.get(chosen) if isinstance(chosen, str) else chosen
+        node = nodes.by_name.get(node.id) if isinstance(node, NodeView) else None
+        if node is None or (at := vars(node)["_at"]) not in places:
+            raise InvalidResult(f"gave {chosen!r:.60}, wanted one of `nodes`, which have room for the task, or None")
+        return Plan((Placement(group.id, np.array([at]), np.ones(1, np.int64)),))
+
+    def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:
+        """Return the terms for the service of the group."""
+        arguments, reader = self._prepare(view, group, options=options), self._objects.reader
+        try:
+            return self._call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
+        except Exception:
+            if is_sample(group):  # As for a filter.
+                return None
+            raise
+
+    def measure(self, view: ClusterView, options: Mapping[str, Any]) -> Any:
+        """Return the measures."""
+        return self._call(self._prepare(view, options=options))
+
+    def rebalance(self, view: ClusterView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
+        """Return the moves. After each one that a generator yields, the objects show the cluster with it."""
+        result = self._call(self._prepare(view, trigger=trigger, options=options))
+        return to_moves(self._follow(result) if inspect.isgenerator(result) else result)
+
+    def _follow(self, results: Iterable[object]) -> Iterator[Move]:
+        for result in results:
+            moves = resolve_moves(to_moves(result), self._objects.reader.view)
+            yield from moves.moves
+            self._objects.reader.follow_moves(moves)
+
+    def cost(self, contents: NodeContents, view: ClusterView, options: Mapping[str, Any]) -> Floats:
+        """Return the cost of each candidate. A search tries the same ones again and again, so they are cached."""
+        reader = CandidateReader(self._objects, view, contents)
+        serial = self._objects.serials[0]
+        if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MOST_COSTS:
+            self._costs, self._costs_key = {}, (serial, contents.rows)
+        columns = (each.tolist() for each in (contents.node, contents.tasks, contents.cpu, contents.memory))
+        keys = list(zip(*columns, map(bytes, np.ascontiguousarray(contents.counts.T)), strict=True))
+        for number, key in enumerate(keys):
+            if key not in self._costs:
+                cost = self._call({"node": reader.select(number), "options": options}) or 0
+                self._check_results([cost], key[:1], Real | np.bool_, _NUMBER)
+                self._costs[key] = cost
+        return np.array([self._costs[key] for key in keys], np.float64)

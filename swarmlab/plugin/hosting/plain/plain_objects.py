@@ -1,0 +1,198 @@
+"""The objects of one plain function. They outlive their call and their round, so that a round costs what has changed.
+
+An object has what seldom changes, such as names and labels. It reads all else from `PlainObjects.reader`.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Container, Mapping, Sequence
+from functools import cached_property
+from typing import Any, Generic, Protocol, TypeVar
+
+import numpy as np
+from msgspec.structs import asdict
+
+from swarmlab import api
+from swarmlab.api.images import without_digest
+from swarmlab.plugin.decisions import Counts
+from swarmlab.plugin.hosting.plain.bound_objects import (
+    BoundKind,
+    BoundNode,
+    BoundService,
+    BoundTask,
+    PlacedTask,
+    to_word,
+)
+from swarmlab.plugin.names import NodeLabels, ServiceName, TaskLabels, record_remark
+from swarmlab.plugin.nodes import NodeTable, TaskUsage
+from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
+from swarmlab.plugin.views import ClusterView
+
+_T = TypeVar("_T", NodeView, ServiceView, TaskView)
+
+
+class _Reader(Protocol):
+    view: ClusterView
+    table: NodeTable
+    now: api.Instant
+
+    def find_service(self, service: api.ServiceId) -> ServiceView: ...
+
+
+_R = TypeVar("_R", bound=_Reader)
+
+
+class PlainObjects(Generic[_R]):
+    """Binds objects, and keeps them. `list_keys` returns the texts in the function's sets and dictionaries."""
+
+    reader: _R
+    nodes: "_NodeObjects"
+    services: "_ServiceObjects"
+
+    def __init__(self, list_keys: Callable[[], Container[str]] = frozenset) -> None:
+        self._list_keys = list_keys
+        #: As `ClusterView._serials`.
+        self.serials = 0, 0, 0
+        #: The usage of the tasks, once it was read from this version of the cluster.
+        self.task_usage: Mapping[api.TaskId, TaskUsage] | None = None
+
+    def follow(self, reader: _R) -> None:
+        """Let the objects show the view of this reader from now on."""
+        self.reader, serials = reader, reader.view._serials
+        same_view, same_nodes, same_services = (
+            new and new == old for new, old in zip(serials, self.serials, strict=True)
+        )
+        self.serials = serials
+        if not same_view:
+            self.task_usage = None
+        if not same_nodes:
+            self.nodes = _NodeObjects(self)
+        if not same_services:
+            self.services = _ServiceObjects(self)
+
+    @cached_property
+    def _keys(self) -> Container[str]:
+        return self._list_keys()
+
+    def bind(self, cls: type[_T], stored: _T, **changes: Any) -> _T:
+        """Return a copy of an object that reads from here."""
+        bound = cls(**asdict(stored) | changes)
+        vars(bound).update(_objects=self, _stored=stored, _seen_at=self.reader.now)
+        return bound
+
+    def bind_service(self, service: ServiceView) -> ServiceView:
+        """Return the service as the plain form gets it. Without an id, it stands for a kind of task."""
+        name = ServiceName.of(service.id, service.name, service.labels, lambda _: self._find_latest(bound))
+        if str(name) != service.name and service.name in self._keys and str(name) not in self._keys:
+            record_remark(
+                f"it has {service.name!r} in a set or dictionary, where only {str(name)!r} finds that service"
+            )
+        labels, image = TaskLabels(service.labels), without_digest(service.image)
+        bound = self.bind(BoundService if service.id else BoundKind, service, name=name, labels=labels, image=image)
+        return bound
+
+    def _find_latest(self, service: ServiceView) -> ServiceView:
+        return self.reader.find_service(service.id) if service.id else service
+
+    def bind_task(
+        self, task: TaskView, service: ServiceView | None = None, cls: type[BoundTask] | None = None
+    ) -> TaskView:
+        """Return the task as the plain form gets it: with the name and the labels of its service."""
+        if task.kind and not service:
+            name, size = task.kind.name, task.reservation
+            kind = ServiceView(id=task.service, name=name, labels=task.kind.labels, image=task.image, reservation=size)
+            service = self.bind_service(kind)
+        service = service or self.services.by_id.get(task.service) or self.reader.find_service(task.service)
+        return self.bind(
+            cls or (BoundTask if task.id else PlacedTask),
+            task,
+            service=service.name,
+            labels=TaskLabels({**service.labels, **task.labels}) if task.labels else service.labels,
+            state=to_word(task.state),
+            image=without_digest(task.image),
+        )
+
+
+class _ServiceObjects:
+    """What holds until a service changes."""
+
+    def __init__(self, objects: PlainObjects[Any]) -> None:
+        self._objects = objects
+        #: {(name, stack): ids}
+        self.ids: dict[tuple[str, str], list[api.ServiceId]] = {}
+        #: Those that were read one by one.
+        self.found: dict[api.ServiceId, ServiceView] = {}
+
+    @cached_property
+    def by_id(self) -> dict[api.ServiceId, ServiceView]:
+        return {each.id: self._objects.bind_service(each) for each in self._objects.reader.view._find_services()}
+
+
+class _NodeObjects:
+    """What holds until a node changes, and the tasks of the nodes as they were last read."""
+
+    def __init__(self, objects: PlainObjects[Any]) -> None:
+        self._objects = objects
+        #: Values that follow from the nodes alone.
+        self.cache: dict[object, Any] = {}
+        #: {index of a node: its tasks}, and the lengths of these lists.
+        self.tasks: dict[int, list[TaskView]] = {}
+        self.lengths = np.zeros(len(objects.reader.table), np.int64)
+        #: {name of a kind of task: {index of a node: its tasks of that kind}}
+        self._kinds: defaultdict[str, Counter[int]] = defaultdict(Counter)
+        #: The same as a column, for the kind that was counted last.
+        self._counted: str | None = None
+        self._counts = np.zeros(len(self.lengths), np.int32)
+        #: As in `ClusterView._list_node_tasks`.
+        self._stamp = 0
+        #: The services whose names and labels the tasks have.
+        self._services: Mapping[api.ServiceId, ServiceView] = {}
+
+    @cached_property
+    def all(self) -> list[NodeView]:
+        nodes: list[NodeView] = []
+        for at, node in enumerate(self._objects.reader.table.to_list()):
+            words = {name: to_word(getattr(node, name)) for name in ("role", "state", "availability")}
+            nodes.append(self._objects.bind(BoundNode, node, labels=NodeLabels(node.labels), **words))
+            vars(nodes[-1])["_at"] = at
+        return nodes
+
+    @cached_property
+    def ready(self) -> list[NodeView]:
+        return [self.all[at] for at in self._objects.reader.table.ready.nonzero()[0].tolist()]
+
+    @cached_property
+    def by_name(self) -> dict[str, NodeView]:
+        return {node.hostname: node for node in (*self.all, *self.ready)} | {node.id: node for node in self.all}
+
+    def update_tasks(self) -> None:
+        """Read the lists of tasks that differ in the present view."""
+        objects = self._objects
+        if (services := objects.services.by_id) is not self._services:
+            pairs = ((old, services.get(each, old)) for each, old in self._services.items())
+            if any(old.name != new.name or old.labels != new.labels for old, new in pairs):
+                self._stamp = 0
+            self._services = services
+        since = self._stamp
+        self._stamp, changed = objects.reader.view._list_node_tasks(since)
+        for at in () if since else [*self.tasks]:
+            self._set_tasks(at, ())
+        for at, tasks in changed.items():
+            self._set_tasks(at, tasks)
+
+    def _set_tasks(self, at: int, tasks: Sequence[TaskView]) -> None:
+        for task in self.tasks.get(at, ()):
+            if task.kind:
+                self._kinds[task.kind.name].pop(at, None)
+        self.tasks[at], self.lengths[at] = [*map(self._objects.bind_task, tasks)], len(tasks)
+        for task in tasks:
+            if task.kind:
+                self._kinds[task.kind.name][at] += 1
+        if self._counted is not None:
+            self._counts[at] = self._kinds[self._counted][at]
+
+    def count_kind(self, kind: str) -> Counts:
+        """Return the tasks of a kind on each node."""
+        if kind != self._counted:
+            self._counted, self._counts[:] = kind, 0
+            self._counts[[*self._kinds[kind]]] = [*self._kinds[kind].values()]
+        return self._counts

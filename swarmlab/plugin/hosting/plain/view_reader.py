@@ -1,0 +1,192 @@
+"""The reader through which the objects of a plain function see one view."""
+
+from collections.abc import Sequence
+from functools import cached_property
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Counts, Moves
+from swarmlab.plugin.groups import Group, Reservation
+from swarmlab.plugin.hosting.plain.bound_objects import AssumedTask, NamelessTask, PlacedTask
+from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
+from swarmlab.plugin.names import ServiceName, find_stack
+from swarmlab.plugin.nodes import TableReader, TaskUsage, Usage
+from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
+from swarmlab.plugin.views import ClusterView
+
+
+def is_sample(group: Group) -> bool:
+    """Return whether the group only stands for a kind or a size of task, as for the metrics."""
+    return not (group.service or group.arrived)
+
+
+class ViewReader(TableReader):
+    """Reads one view for the objects of a plain function, from now on. `group`: the tasks that are being placed."""
+
+    def __init__(self, objects: "PlainObjects[ViewReader]", view: ClusterView, group: Group | None = None) -> None:
+        super().__init__(view.nodes)
+        self.objects, self.view, self.group, self.now = objects, view, group, view.now
+        self._stack = find_stack(group.labels) if group else ""
+        #: Whether an age or a measured amount was read.
+        self.has_read_time = False
+        #: Whether anything was read that a task on another node may change.
+        self.has_read_others = False
+        #: {task that the running call has moved: its node}
+        self._moved: dict[api.TaskId, api.NodeId] = {}
+        self._targets: dict[api.TaskId, list[NodeView]] = {}
+        self._replicas: dict[api.ServiceId, list[TaskView]] = {}
+        objects.follow(self)
+
+    def follow_moves(self, moves: Moves) -> None:
+        """Let the objects continue on the branch after these moves."""
+        movable = self._movable
+        after = ViewReader(self.objects, self.view.after(moves))
+        after._movable, after._movable_replicas, after._moved = movable, self._movable_replicas, self._moved
+        for move in moves.moves:
+            self._moved[move.task] = move.to
+            movable.pop(move.task, None)
+
+    def read_time(self) -> api.Instant:
+        """Return the time of the view."""
+        self.has_read_time = True
+        return self.now
+
+    def find_ids(self, service: str | ServiceView) -> Sequence[api.ServiceId]:
+        if isinstance(service, ServiceName | ServiceView) or not isinstance(service, str):
+            return super().find_ids(service)
+        known = self.objects.services.ids
+        if (key := (service, self._stack)) not in known:
+            known[key] = [each.id for each in self.view._find_services(*key)]
+        return known[key]
+
+    def find_kind(self, service: str | ServiceView) -> str | None:
+        """Return the name of the kind of task that is meant; None if a service is."""
+        if any(self.find_ids(service)):
+            return None
+        name = service.name if isinstance(service, ServiceView) else service
+        return name.full_name if isinstance(name, ServiceName) else name
+
+    def count_all(self, service: str | ServiceView) -> Counts:
+        if (kind := self.find_kind(service)) is None:
+            return super().count_all(service)
+        self.read_tasks()
+        return self.objects.nodes.count_kind(kind).copy()
+
+    def find_service(self, service: api.ServiceId) -> ServiceView:
+        """Return the service with this id. One that was removed has no name."""
+        known = self.objects.services.found
+        if service not in known:
+            found = self.view._find_services(service) if service else ()
+            known[service] = self.objects.bind_service(found[0] if found else ServiceView(id=service))
+        return known[service]
+
+    def find_service_of(self, group: Group) -> ServiceView:
+        """Return the service of a group, or what stands for it."""
+        if group.service:
+            return self.find_service(group.service)
+        name, size = group.service_name, group.reservation
+        kind = ServiceView(id=group.service, name=name, labels=group.labels, image=group.image, reservation=size)
+        return self.objects.bind_service(kind)
+
+    def list_services(self) -> list[ServiceView]:
+        """Return the services."""
+        return [*self.objects.services.by_id.values()]
+
+    def list_nodes(self, *, only_ready: bool) -> list[NodeView]:
+        """Return the nodes."""
+        self.has_read_others = True
+        return [*(self.objects.nodes.ready if only_ready else self.objects.nodes.all)]
+
+    def find_named_node(self, name: str) -> NodeView | None:
+        """Return the node with this name or id."""
+        self.has_read_others = True
+        return self.objects.nodes.by_name.get(name)
+
+    def find_node(self, task: TaskView) -> NodeView:
+        self.has_read_others = True
+        return self.objects.nodes.by_name[self._moved.get(_to_stored(task).id, task.node_id)]
+
+    def read_tasks(self) -> dict[int, list[TaskView]]:
+        """Return {index of a node: its tasks}."""
+        return self._node_tasks
+
+    @cached_property
+    def _node_tasks(self) -> dict[int, list[TaskView]]:
+        self.objects.nodes.update_tasks()
+        return self.objects.nodes.tasks
+
+    def list_tasks(self, at: int | None = None) -> list[TaskView]:
+        tasks = self._node_tasks
+        if at is not None:
+            return [*tasks.get(at, ())]
+        self.has_read_others = True
+        return [task for at in sorted(tasks) for task in tasks[at]]
+
+    @cached_property
+    def _movable(self) -> dict[api.TaskId, TaskView]:
+        return {task.id: self.objects.bind_task(task) for task in self.view.movable_tasks()}
+
+    def list_movable(self) -> list[TaskView]:
+        """Return `ClusterView.movable_tasks`."""
+        self.has_read_others = True
+        return [*self._movable.values()]
+
+    @cached_property
+    def _movable_replicas(self) -> dict[api.ServiceId, list[TaskView]]:
+        found: dict[api.ServiceId, list[TaskView]] = {}
+        for task in self._movable.values():
+            found.setdefault(_to_stored(task).service, []).append(task)
+        return found
+
+    def list_replicas(self, service: api.ServiceId, *, only_movable: bool) -> list[TaskView]:
+        self.has_read_others = True
+        if only_movable:
+            return [task for task in self._movable_replicas.get(service, ()) if task.id in self._movable]
+        if service not in self._replicas:
+            tasks, places = self._node_tasks, self.table.tasks_of(service).nonzero()[0].tolist()
+            own = (task for at in places for task in tasks.get(at, ()) if _to_stored(task).service == service)
+            self._replicas[service] = [*own]
+        return [*self._replicas[service]]
+
+    def find_targets(self, task: TaskView) -> list[NodeView]:
+        if self.group is not None:
+            raise api.InvalidSpec("task.targets is read during a placement, wanted: in swarmlab_rebalance")
+        if task.id in self._movable and task.id not in self._targets:
+            places = self.view.move_targets(_to_stored(task)).nonzero()[0].tolist()
+            self._targets[task.id] = [*map(self.objects.nodes.all.__getitem__, places)]
+        return [*self._targets.get(task.id, ())]
+
+    def _note_usage(self) -> None:
+        self.has_read_others = True
+        self.has_read_time = bool(self.has_read_time or self.view.usage_source)
+
+    @cached_property
+    def _usage(self) -> Usage:
+        self._note_usage()
+        return self.view.usage(self.group)
+
+    def measure_node(self, at: int) -> tuple[int, int]:
+        return self._usage.nano_cpus.item(at), self._usage.memory_bytes.item(at)
+
+    def measure_task(self, task: TaskView) -> tuple[int, int]:
+        if not task.node_id:
+            return self._usage.need_nano_cpus, self._usage.need_memory_bytes
+        self._note_usage()
+        if self.objects.task_usage is None:
+            self.objects.task_usage = self.view.task_usage()
+        found: TaskUsage | Reservation = self.objects.task_usage.get(_to_stored(task).id, task.reservation)
+        return found.nano_cpus, found.memory_bytes
+
+    def bind_next_task(self, group: Group, node: str = "") -> TaskView:
+        """Return the task of the group that is placed next, or that was placed on this node."""
+        task = replace(TaskView.of_group(group, node), age=api.between(group.arrived or self.now, self.now))
+        if is_sample(group):
+            return self.objects.bind_task(task, cls=AssumedTask if group.service_name else NamelessTask)
+        service = ServiceView(id=group.service, name=group.service_name, labels=group.labels)
+        return self.objects.bind_task(task, self.objects.bind_service(service) if group.service else None, PlacedTask)
+
+
+def _to_stored(task: TaskView) -> TaskView:
+    stored: TaskView = vars(task)["_stored"]
+    return stored

@@ -1,0 +1,346 @@
+"""Proves that a function is *pure*: it changes nothing, and its result follows from its arguments.
+
+**The idea.** The bytecode may only use listed instructions and members, and each name that it reads must hold plain
+data, a listed function, or a function that is pure itself. Any other object, such as `self` or a module, may only
+stand before a dot, and then the same holds for its member. Anything else is a *doubt*, with its line.
+
+Names may be bound anew between two calls, so a proof holds only for now. It is no sandbox.
+"""
+
+import builtins
+import dis
+import inspect
+import math
+import os
+import re
+import statistics
+import types
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, lru_cache
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from swarmlab.plugin.decisions import Refusals, Scores
+
+
+def split_words(text: str) -> frozenset[str]:
+    """Return the words of a text."""
+    return frozenset(text.split())
+
+
+#: Most entries in the containers that a function names, and their deepest nesting.
+MOST_ENTRIES, DEEPEST = 100_000, 40
+_SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern))
+#: Members of containers that change them.
+_CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
+#: Methods of a node. As values, they would tell two nodes apart.
+_NODE_METHODS = frozenset(("count", "free", "label", "total"))
+#: What an instruction may change: nothing, a list or a set (`+=`), or any container.
+_NOTHING, _SEQUENCES, _ANY = range(3)
+_COMMON = (
+    "(LOAD|STORE)_(FAST.*|DEREF)|LOAD_(GLOBAL|ATTR|METHOD|CONST|SMALL_INT|COMMON_CONSTANT|CLOSURE|ASSERTION_ERROR)"
+    "|BINARY_(OP|SUBSCR)|UNARY_.*|(COMPARE|IS)_OP|TO_BOOL|JUMP_.*|POP_(JUMP.*|TOP)|CALL|CALL_KW|PRECALL|KW_NAMES"
+    "|BUILD_(TUPLE|LIST)|PUSH_NULL|RESUME|RETURN_(VALUE|CONST)|COPY|SWAP|NOP|NOT_TAKEN|EXTENDED_ARG|COPY_FREE_VARS"
+    "|RAISE_VARARGS"
+)
+
+
+class _Rules(NamedTuple):
+    """What the code of one form may use."""
+
+    instructions: re.Pattern[str]
+    members: frozenset[str]
+    functions: tuple[object, ...]
+    #: Whether each entry of an array must follow from the same entry of the others.
+    is_by_entry: bool = False
+
+
+def _list_members(owner: object, names: str) -> tuple[object, ...]:
+    return tuple(getattr(owner, name) for name in names.split())
+
+
+_MATH = tuple(each for name, each in vars(math).items() if callable(each) and not name.startswith("_"))
+_PLAIN = _Rules(
+    re.compile(
+        f"{_COMMON}|(BINARY|STORE)_(SLICE|SUBSCR)|BUILD_(SET|MAP|CONST_KEY_MAP|STRING|SLICE)|CONTAINS_OP|FOR_ITER"
+        "|(GET|POP)_ITER|END_FOR|LIST_(APPEND|EXTEND|TO_TUPLE)|SET_(ADD|UPDATE|FUNCTION_ATTRIBUTE)|MAP_ADD|DICT_.*"
+        "|UNPACK_.*|FORMAT_.*|CONVERT_VALUE|MAKE_(FUNCTION|CELL)|RETURN_GENERATOR|YIELD_VALUE|RERAISE"
+        "|CALL_(FUNCTION_EX|INTRINSIC_1)|PUSH_EXC_INFO|CHECK_EXC_MATCH|POP_EXCEPT"
+    ),
+    split_words(
+        "age age_seconds all_nodes availability cpus free_cpus free_memory_gib hostname id image labels "
+        "measured_cpus measured_memory_gib memory_gib mode name needs node nodes now now_seconds ready replicas "
+        "role run_time service services slot state suspect tasks hour minute weekday get items keys values index "
+        "copy intersection union difference isdisjoint issubset issuperset is_integer fullmatch match search group "
+        "groups"
+    ).union(_CHANGING, _NODE_METHODS, (name for name in dir(str) if not name.startswith(("_", "format")))),
+    (
+        *_list_members(builtins, "abs all any bool divmod enumerate filter float frozenset int iter len map max min"),
+        *_list_members(builtins, "next pow range reversed round set sorted str sum tuple zip"),
+        *_list_members(builtins, "ArithmeticError Exception IndexError KeyError LookupError TypeError ValueError"),
+        *_list_members(builtins, "AttributeError ZeroDivisionError"),
+        *_list_members(statistics, "fmean mean median pstdev pvariance stdev"),
+        *_list_members(re, "fullmatch match search"),
+        *_MATH,
+    ),
+)
+_COLUMNS = _Rules(
+    re.compile(_COMMON),
+    split_words(
+        "cpu_free cpu_total memory_free memory_total tasks tasks_of guests unreserved ready label usage "
+        "generic_free generic_total astype reservation nano_cpus memory_bytes service service_name labels priority "
+        "get startswith"
+    ),
+    (
+        *(abs, bool, float, int, Refusals, Scores),
+        *_list_members(np, "abs clip exp float64 int64 log log1p maximum minimum sqrt square"),
+        *_list_members(np, "logical_and logical_not logical_or"),
+    ),
+    is_by_entry=True,
+)
+
+
+class NameRead(NamedTuple):
+    """A name from outside a function, with the members that are read of it at once."""
+
+    name: str
+    is_global: bool
+    #: (name, whether it is called) of each.
+    members: tuple[tuple[str, bool], ...]
+    is_called: bool
+    #: Number of the arguments with which the last of them is called; 0 if that is not obvious.
+    arguments: int
+    line: int
+
+
+class CodeFacts(NamedTuple):
+    """What the instructions of a function and of its inner functions show."""
+
+    reads: tuple[NameRead, ...]
+    #: The line and the text of each doubt.
+    doubts: tuple[tuple[int, str], ...]
+    #: What they may change, and the line.
+    changes: tuple[int, int]
+
+
+class _Doubt(Exception):
+    """The proof has failed."""
+
+
+def find_doubt(function: Callable[..., Any], *, is_plain: bool) -> str:
+    """Return the line that keeps the function from being pure now, and why; empty if it is pure.
+
+    A function over columns must also compute the result for each node from that node alone.
+    """
+    proof = _Proof(_PLAIN if is_plain else _COLUMNS)
+    try:
+        proof.check_value(function, "it", "the function")
+        proof.check_changes()
+    except _Doubt as doubt:
+        return str(doubt)
+    return ""
+
+
+@lru_cache(4096)
+def read_code(code: types.CodeType, outer: frozenset[str], *, is_plain: bool = True) -> CodeFacts:
+    """Return the facts of a function's code. `outer`: its variables whose values come from outside."""
+    rules, steps = _PLAIN if is_plain else _COLUMNS, [*dis.get_instructions(code)]
+    reads, doubts, changes = list[NameRead](), list[tuple[int, str]](), (_NOTHING, 0)
+    cells, chained = {*code.co_cellvars, *code.co_freevars}, 0
+    for at, step in enumerate(steps):
+        line = (step.positions.lineno if step.positions else None) or code.co_firstlineno
+        name, is_global = step.opname, step.opname == "LOAD_GLOBAL"
+        # One instruction may load or store two variables.
+        names = step.argval if isinstance(step.argval, tuple) else (step.argval,)
+        uses = [*zip(re.findall("LOAD|STORE", name), names, strict=False)] if re.search("FAST|DEREF", name) else []
+        for number, (use, variable) in enumerate([("LOAD", step.argval)] if is_global else uses):
+            if use == "STORE" and variable in outer:
+                doubts.append((line, f"assigns to {variable}"))
+            elif is_global or (variable in outer and (variable not in cells or "DEREF" in name)):
+                members = _read_members(steps[at + 1 :]) if number >= len(uses) - 1 else ()
+                chained, is_called = at + len(members), is_global and bool(step.arg and step.arg & 1)
+                reads.append(NameRead(variable, is_global, members, is_called, _count_arguments(steps, chained), line))
+        if at > chained and (doubt := _check_step(step, steps[at - 1], rules)):
+            doubts.append((line, doubt))
+        changes = max(changes, (_find_change(step), line))
+    for inner in (each for each in code.co_consts if isinstance(each, types.CodeType)):
+        facts = read_code(inner, outer.intersection(inner.co_freevars), is_plain=is_plain)
+        reads, doubts, changes = [*reads, *facts.reads], [*doubts, *facts.doubts], max(changes, facts.changes)
+    return CodeFacts(tuple(reads), tuple(sorted(doubts)), changes)
+
+
+def _to_member(step: dis.Instruction) -> tuple[str, bool] | None:
+    if step.opname not in ("LOAD_ATTR", "LOAD_METHOD"):
+        return None
+    return step.argval, step.opname == "LOAD_METHOD" or "NULL" in step.argrepr
+
+
+def _read_members(steps: Sequence[dis.Instruction]) -> tuple[tuple[str, bool], ...]:
+    """Return the members that the first steps read. After a jump, the object may be another one."""
+    member = None if not steps or steps[0].is_jump_target else _to_member(steps[0])
+    return () if member is None else (member, *_read_members(steps[1:]))
+
+
+def _count_arguments(steps: Sequence[dis.Instruction], loaded: int) -> int:
+    depth = 0
+    for before, step in pairwise(steps[loaded:]):
+        if step.is_jump_target or "JUMP" in step.opname or depth < 0:
+            break
+        if step.opname in ("PRECALL", "CALL") and before.opname != "PRECALL" and step.arg == depth:
+            return depth
+        if step.opname != "PUSH_NULL" or before is not steps[loaded]:
+            depth += dis.stack_effect(step.opcode, step.arg)
+    return 0
+
+
+def _check_member(name: str, is_called: bool, rules: _Rules) -> str:
+    return "" if name in rules.members and (is_called or name not in _NODE_METHODS) else f"reads the member {name}"
+
+
+def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -> str:
+    """Return the doubt about one instruction; empty if there is none."""
+    name, is_constant = step.opname, before.opname.endswith(("CONST", "CONSTANT")) and not step.is_jump_target
+    if not rules.instructions.fullmatch(name):
+        if name in ("STORE_GLOBAL", "STORE_ATTR"):
+            return f"assigns to {step.argval}"
+        return "imports a module" if "IMPORT" in name else f"needs the instruction {name}"
+    if (member := _to_member(step)) is not None:
+        return _check_member(*member, rules)
+    if name == "IS_OP" and not (
+        is_constant and (before.opname != "LOAD_CONST" or before.argval in (None, True, False))
+    ):
+        return "compares with `is`"
+    if rules.is_by_entry and (name == "BINARY_SUBSCR" or (name == "BINARY_OP" and step.argrepr[0] in "[@%")):
+        is_key = is_constant and isinstance(before.argval, str) and step.argrepr in ("", "[]")
+        return "" if is_key else "may combine the entries of several nodes"
+    return ""
+
+
+def _find_change(step: dis.Instruction) -> int:
+    if step.opname == "BINARY_OP" and step.argrepr.endswith("="):
+        return _ANY if step.argrepr == "|=" else _SEQUENCES
+    is_changing = (member := _to_member(step)) is not None and member[0] in _CHANGING
+    return _ANY if is_changing or step.opname in ("STORE_SUBSCR", "STORE_SLICE") else _NOTHING
+
+
+@cache
+def _list_ids(is_by_entry: bool) -> frozenset[int]:
+    """Return the ids of the listed functions. Comparing or hashing other objects could run their code."""
+    return frozenset(map(id, (_COLUMNS if is_by_entry else _PLAIN).functions))
+
+
+def _is_namespace(value: object) -> bool:
+    """Return whether the value is an object whose members can be found without running its code."""
+    kind = type(value)
+    is_data = kind in _SCALARS or kind in (tuple, frozenset, list, set, dict, types.FunctionType, types.MethodType)
+    lookup = inspect.getattr_static(kind, "__getattribute__")
+    return not is_data and any(lookup is each.__getattribute__ for each in (object, type, types.ModuleType))
+
+
+class _Proof:
+    """One proof. Its checks raise `_Doubt`."""
+
+    def __init__(self, rules: _Rules) -> None:
+        self._rules, self._listed = rules, _list_ids(rules.is_by_entry)
+        #: The values that were checked, by their ids. Holding them keeps those apart.
+        self._seen: dict[tuple[int, ...], object] = {}
+        self._entries = self._depth = 0
+        #: The widest change that any code makes, with its place; and {change: a name whose value it could change}.
+        self._change, self._exposed = (_NOTHING, ""), dict[int, str]()
+
+    def check_changes(self) -> None:
+        """Check that no change can reach a container that outlives the call."""
+        change, place = self._change
+        if names := [name for least, name in self._exposed.items() if change >= least]:
+            raise _Doubt(f"{place} changes a container, which might be {names[0]}")
+
+    def check_value(self, value: Any, name: str, place: str) -> None:
+        """Check a value that the code at `place` reads under this name."""
+        kind = type(value)
+        key = (id(value.__func__), id(value.__self__)) if kind is types.MethodType else (id(value),)
+        if kind in _SCALARS or id(value) in self._listed or key in self._seen:
+            return
+        self._seen[key], self._depth = value, self._depth + 1
+        if self._depth > DEEPEST:
+            raise _Doubt(f"{place} uses {name}, which is nested more than {DEEPEST} times")
+        if kind is types.FunctionType:
+            self._check_function(value, ())
+        elif kind is types.MethodType and type(value.__func__) is types.FunctionType:
+            self._check_function(value.__func__, (value.__self__,))
+        elif kind in (tuple, frozenset, list, set, dict):
+            self._check_container(value, name, place)
+        else:
+            raise _Doubt(f"{place} uses {name}")
+        self._depth -= 1
+
+    def _check_container(self, value: Any, name: str, place: str) -> None:
+        if isinstance(value, list | set | dict):
+            self._exposed.setdefault(_ANY if isinstance(value, dict) else _SEQUENCES, name)
+        self._entries += len(value)
+        if self._entries > MOST_ENTRIES:
+            raise _Doubt(f"{place} uses {name}, and so more than {MOST_ENTRIES:,} entries")
+        for entries in (value, value.values()) if isinstance(value, dict) else (value,):
+            for entry in () if _SCALARS.issuperset(map(type, entries)) else entries:
+                self.check_value(entry, name, place)
+
+    def _check_function(self, function: types.FunctionType, owner: tuple[object, ...]) -> None:
+        code, rules = function.__code__, self._rules
+        parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+        def locate(line: int) -> str:
+            return f"line {line} of {code.co_filename.rpartition(os.sep)[2]}"
+
+        start = locate(code.co_firstlineno)
+        if rules.members & vars(function).keys() or len(owner) > code.co_argcount:
+            raise _Doubt(f"{start} defines no ordinary function")
+        try:
+            outer = dict(
+                zip(code.co_freevars, (cell.cell_contents for cell in function.__closure__ or ()), strict=True)
+            )
+        except ValueError:
+            raise _Doubt(f"{start} needs a variable that has no value yet") from None
+        outer |= dict(zip(parameters, owner, strict=False))
+        if rules.is_by_entry and "view" in parameters:
+            outer["view"] = _Doubt  # Its members are not listed.
+        if "options" in parameters:
+            self._exposed.setdefault(_ANY, "options")
+        facts = read_code(code, frozenset(outer), is_plain=not rules.is_by_entry)
+        for line, doubt in facts.doubts:
+            raise _Doubt(f"{locate(line)} {doubt}")
+        if facts.changes[0] > self._change[0]:
+            self._change = facts.changes[0], locate(facts.changes[1])
+        for default in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()):
+            self.check_value(default, "a default value", start)
+        for read in facts.reads:
+            self._check_read(read, find_value(function, read, outer), locate(read.line))
+
+    def _check_read(self, read: NameRead, value: Any, place: str) -> None:
+        name, members = read.name, [*read.members]
+        if (value is dict or value is list) and read.is_called and not (members or self._rules.is_by_entry):
+            return  # Their methods, as functions, would refuse a probe.
+        while members and id(value) not in self._listed and _is_namespace(value):
+            member, _ = members.pop(0)
+            name, found = f"{name}.{member}", inspect.getattr_static(value, member, _Doubt)
+            if type(found) is property and type(found.fget) is types.FunctionType:
+                value = types.MethodType(found.fget, value)
+                break
+            is_bound = type(found) in (types.FunctionType, staticmethod, types.MemberDescriptorType)
+            if not (is_bound or type(value) is types.ModuleType) and inspect.getattr_static(
+                type(found), "__get__", None
+            ):
+                raise _Doubt(f"{place} uses {name}")
+            value = getattr(value, member, _Doubt) if is_bound else found
+        if value is np.where and self._rules.is_by_entry and read.arguments == 3 and not members:
+            return  # With one argument, it combines the entries of all nodes.
+        self.check_value(value, name, place)
+        for member, is_called in members:
+            if doubt := _check_member(member, is_called, self._rules):
+                raise _Doubt(f"{place} {doubt}")
+
+
+def find_value(function: Any, read: NameRead, outer: Mapping[str, object]) -> object:
+    """Return the present value of a name that the function reads; one that no proof accepts if it has none."""
+    scopes = (function.__globals__, function.__builtins__) if read.is_global else (outer,)
+    return next((scope[read.name] for scope in scopes if read.name in scope), _Doubt)

@@ -1,0 +1,40 @@
+"""What the host needs of the scheduler's view to place tasks one by one."""
+
+from abc import abstractmethod
+from collections.abc import Sequence
+
+from swarmlab.plugin.decisions import Ints, Move, Moves, Placement, Plan, Refusals
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.views import ClusterView
+
+
+class StepwiseView(ClusterView):
+    """The members of the scheduler's view that only the host uses."""
+
+    @abstractmethod
+    def after(self, change: Plan | Placement | Moves | Move) -> "StepwiseView": ...
+
+    @abstractmethod
+    def after_steps(self, placement: Placement) -> "StepwiseView":
+        """Return `after` for a placement whose tasks were checked one by one."""
+
+    @abstractmethod
+    def is_stepwise(self, placement: Placement) -> bool:
+        """Return whether `after_steps` has got this placement."""
+
+    @abstractmethod
+    def read_filters(self, group: Group) -> Sequence[Refusals]:
+        """Return the results of the plugins' filters."""
+
+    @abstractmethod
+    def with_step(
+        self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
+    ) -> ClusterView:
+        """Return the view for `one` task of the group, with the group's scores and these results of filters.
+
+        `one` may also be several tasks, of which each node takes at most `room`.
+        """
+
+    @abstractmethod
+    def find_tied_room(self, group: Group) -> Ints | None:
+        """Return the `capacity` of the group if that looks ahead to tasks which must be with it; else None."""

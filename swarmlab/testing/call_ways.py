@@ -1,0 +1,33 @@
+"""Says how often the host calls each filter and score of an author, and what keeps it from fewer calls."""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Group, Host
+from swarmlab.plugin.hosting.hook_calls import find_own_score
+from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.ladders import compute_ladder
+from swarmlab.plugin.hosting.plugin_notes import is_shipped
+from swarmlab.plugin.hosting.shortcuts import find_changing
+
+
+def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]:
+    """Yield a sentence for each function, from a trial with this group."""
+    hooks, own = host.hooks, None if is_shipped(type(host.strategy)) else find_own_score(host.strategy)
+    by_hook: dict[str, Sequence[HookFunction]] = {
+        "score": [own] if own else [],
+        "swarmlab_filter": find_changing(hooks.filters, hooks),
+        "swarmlab_score": find_changing(hooks.scorers, hooks),
+    }
+    depths = np.minimum(view.node_capacity(group), 1)
+    for hook, functions in by_hook.items():
+        for function in (each for each in functions if not is_shipped(each.function)):
+            ladder = compute_ladder(function, group, view, hooks.options, depths, hook == "swarmlab_filter")
+            if not ladder.doubt:
+                way = f"is pure, so a few calls serve all equal tasks{' and equal nodes' if function.is_plain else ''}"
+            elif ladder.is_pure:
+                way = f"is pure, but called again for each task: {ladder.doubt}"
+            else:
+                way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
+            yield f"{hook} of {function.plugin} {way}"

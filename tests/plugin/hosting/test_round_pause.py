@@ -1,0 +1,64 @@
+"""A live round with a slow plugin ends in time, the next one goes on, and a replay repeats each of them."""
+
+import random
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+
+from swarmlab import api
+from swarmlab.control_plane.recording import RoundFrame
+from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
+from swarmlab.plugin import Host, hookimpl
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
+from tests.plugin.hook_builders import a_host, counts, place
+
+NODES = [a_node(f"n{at}", cpus=4 + at) for at in range(3)]
+
+
+class SlowPlugin:
+    """A score that takes 10 ms for each node, and the runner of deadlines that has its clock."""
+
+    def __init__(self):
+        self.time = 0
+
+    def score(self, node):
+        self.time += 10 * api.MILLISECOND
+        return node.free_cpus
+
+    def now(self):
+        return self.time
+
+    def run(self, work, _):
+        return work()
+
+    def start(self, *objects):
+        plugin = SimpleNamespace(swarmlab_score=hookimpl(lambda node: self.score(node)))
+        host = Host(Host.load("spread").strategy, {"mine": plugin}, watch=self)
+        return SchedulerHarness(NODES, *objects, host=host, hurried=True, debounce=api.MILLISECOND, lead=False)
+
+
+@pytest.mark.parametrize("sizes", [[40], [20, 20], [1] * 30])
+def test_each_round_is_short_and_all_decide_as_a_single_one(sizes):
+    services = [a_service(f"s{at:02}", size, cpus=0.25) for at, size in enumerate(sizes)]
+    slow, rounds = SlowPlugin(), []
+    harness = slow.start(services, *(tasks_of(each, size) for each, size in zip(services, sizes, strict=True)))
+    harness.scheduler._on_round = lambda now, later, _: rounds.append((slow.time, harness.view, now, later))
+    harness.lead().pass_time(api.SECOND)
+    ends = [0, *(end for end, *_ in rounds)]
+    assert len(rounds) > 3
+    assert max(end - begin for begin, end in pairwise(ends)) < 350 * api.MILLISECOND
+    whole = place(a_host(score=lambda node: node.free_cpus), NODES, *services)
+    assert [counts(harness, each.id) for each in services] == [counts(whole, each.id) for each in services]
+    assert not any(task.status.err for _, view, *_ in rounds for task in view.tasks())
+    for (_, view, now, later), (_, after, *_) in pairwise(rounds):
+        shadow = ShadowScheduler(a_host(score=lambda node: node.free_cpus), view, FailureHistory(), random.Random(1))
+        placed = {task.id: task.node_id for task in after.tasks() if task.node_id != view.task(task.id).node_id}
+        assert shadow.decide(RoundFrame(at=now, put_off=later), None).placed == placed != {}
+
+
+def test_a_job_is_placed_whole():
+    job = api.Annotations(labels={"swarmlab.job": "one"})
+    harness = SlowPlugin().start([a_task(f"t{at:02}", slot=0, annotations=job) for at in range(20)])
+    assert sum(counts(harness.lead())) == 20
