@@ -160,7 +160,11 @@ class _WorkloadRecording:
             shown = [replace(change, why="") if change.to else change for change in shown]
         first, *events = scene.beats
         span = format_duration(round(self._span / api.SECOND) * api.SECOND)
-        title = f"{count_of(len(slots), 'task')} come to {count_of(len(scene.nodes), 'node')} in {span}."
+        verb = "run on" if _has_start(changes) else "come to"
+        title = f"{count_of(len(slots), 'task')} {verb} {count_of(len(scene.nodes), 'node')} in {span}."
+        says = [saying for _, saying in steps]
+        if not _has_start(changes):
+            says.insert(0, Saying(at=0.0, say="No tasks run."))
         return replace(
             scene,
             beats=(replace(first, say=title), *events),
@@ -168,7 +172,7 @@ class _WorkloadRecording:
                 replace(
                     panel,
                     changes=tuple(shown),
-                    says=(Saying(at=0.0, say="No tasks run."), *(saying for _, saying in steps)),
+                    says=tuple(says),
                 ),
             ),
         )
@@ -186,14 +190,19 @@ def _short_names(changes: Sequence[SlotChange]) -> dict[str, str]:
     return names
 
 
+def _has_start(changes: Sequence[SlotChange]) -> bool:
+    """Return whether the first task is created on its node, as in a workload with a start."""
+    return bool(changes) and changes[0].at == 0 and changes[0].to is not None
+
+
 def _steps(changes: Sequence[SlotChange], width: float) -> Iterator[tuple[list[SlotChange], Saying]]:
     """Yield what has changed at the end of each step, and the sentence about it."""
     places: dict[str, api.NodeId | None] = {}
     rest = iter([*changes, None])
     change = next(rest)
-    for step in range(1, STEPS + 1):
+    for step in range(0 if _has_start(changes) else 1, STEPS + 1):
         latest: dict[str, SlotChange] = {}
-        while change is not None and (change.at < step * width or step == STEPS):
+        while change is not None and (change.at == 0 or change.at < step * width or step == STEPS):
             latest.pop(change.slot, None)
             latest[change.slot] = change
             change = next(rest)

@@ -6,10 +6,9 @@ The orchestrator of a global service reads only constraints. So such machines ge
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab import api
 from swarmlab.formats.kubernetes.rules import pod_rules
-from swarmlab.laboratory.traces.machines import USUAL_LABELS
-from swarmlab.laboratory.traces.trace import Trace, TraceMachine, is_global, join_names, with_columns, with_note
+from swarmlab.laboratory.traces.machines import to_labelled_node
+from swarmlab.laboratory.traces.trace import Trace, is_global, join_names, with_columns, with_note
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.scheduling.facts.constraint import NODE_LABELS
 from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
@@ -21,7 +20,7 @@ def with_daemon_nodes(trace: Trace) -> Trace:
     if not any(daemons.values()):
         return trace
     kinds, machines = list(trace.kinds), list(trace.machines)
-    traits = TraitColumns([_to_node(machine) for machine in machines])
+    traits = TraitColumns([to_labelled_node(machine) for machine in machines])
     #: Kinds for which no machine gets a pod, and none was measured.
     unused: list[int] = []
     for place, rules in daemons.items():
@@ -41,8 +40,3 @@ def with_daemon_nodes(trace: Trace) -> Trace:
     names = join_names(kinds[place].name for place in unused)
     trace = with_note(trace, f"DaemonSets without pods, since they allow none of the machines: {names}")
     return with_columns(trace, tasks=np.flatnonzero(~np.isin(trace.kind, unused)))
-
-
-def _to_node(machine: TraceMachine) -> api.Node:
-    spec = api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels}))
-    return api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))

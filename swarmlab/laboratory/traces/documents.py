@@ -16,6 +16,7 @@ from swarmlab.laboratory.traces.trace import SkippedRows
 _BLANK = re.compile(r"\s*")
 #: Kind of a node, a pod, or a list of them in Kubernetes, in JSON or YAML.
 _KIND = re.compile(r"""^[^#\n]*?\bkind["']?\s*:\s*["']?(Node|Pod)(List)?\b""", re.MULTILINE)
+_NODE = re.compile(r"""(^(- |  )?kind|"kind")\s*:\s*["']?Node(List)?\b""", re.MULTILINE)
 #: The first key of nearly each object of Kubernetes. Its kind may follow only after a long text.
 _API_VERSION = re.compile(r"""^(- +|(--- +)?\{\s*)?["']?apiVersion["']? *:|\A[\s\[{]*"apiVersion"\s*:""", re.MULTILINE)
 _CONTROLLER = re.compile(
@@ -53,13 +54,20 @@ def find_manifests(folder: Path) -> Iterator[Path]:
     for file in sorted(folder.iterdir()):
         if file.is_dir():
             yield from () if file.name.startswith(".") or file.is_symlink() else find_manifests(file)
-        elif _is_document(file):
-            try:
-                start = read_text(file, _START)
-            except api.InvalidSpec:
-                continue  # Such as an empty or a binary file.
-            if is_kubernetes(start) or plain_name(file).startswith("kustomization."):
-                yield file
+        elif _is_document(file) and (is_kubernetes(_read_start(file)) or plain_name(file).startswith("kustomization.")):
+            yield file
+
+
+def has_nodes(file: Path) -> bool:
+    """Return whether a file begins with nodes of Kubernetes."""
+    return _NODE.search(_read_start(file)) is not None
+
+
+def _read_start(file: Path) -> str:
+    try:
+        return read_text(file, _START)
+    except api.InvalidSpec:
+        return ""  # Such as an empty or a binary file.
 
 
 def _is_document(file: Path) -> bool:

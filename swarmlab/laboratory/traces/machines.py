@@ -75,9 +75,13 @@ def suits_machine(constraints: Sequence[str], machine: TraceMachine) -> bool:
         return True
     from swarmlab.scheduling.facts.constraint import Constraints  # Most readers can save this import.
 
+    return Constraints.parse(constraints).match(to_labelled_node(machine))
+
+
+def to_labelled_node(machine: TraceMachine) -> api.Node:
+    """Return a node with the name and the labels of a machine, for constraints and selectors."""
     spec = api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels}))
-    node = api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
-    return Constraints.parse(constraints).match(node)
+    return api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
 
 
 def _labels(text: str, part: str) -> dict[str, Sequence[str]]:

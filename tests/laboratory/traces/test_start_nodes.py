@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import shlex
 from pathlib import Path
 
 import pytest
@@ -310,3 +311,8 @@ def test_a_task_has_its_new_node_while_the_rate_of_its_old_container_goes_on(old
         ({"name": f"shop_web.1.{new}", "instance": "node-2"}, {28: 1, 29: 1}),
     )
     assert place("shop.yml + cpu") == {"node-2": 1}
+
+
+def test_the_advice_to_skip_other_containers_is_quoted_for_a_shell():
+    write_log("it's.txt", replicas("shop_web", (1, 2)) | {"video": 1.5})
+    assert shlex.split(open_trace("shop.yml + it's.txt").start.without_others) == ["it's.txt?skip=name:video*"]

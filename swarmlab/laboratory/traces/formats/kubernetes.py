@@ -95,7 +95,7 @@ def read_kubernetes(path: Path, options: Mapping[str, str] | None = None) -> Tra
     default_spread = parse_switch(options.get("default-spread", "true"))
     if not isinstance(default_spread, bool):
         raise api.InvalidSpec(f"{path}: default-spread is {default_spread!r}, wanted: true or false")
-    documents = (pair for file in list_files(path) for pair in read_documents(file))
+    documents = (pair for file in list_files(path, report) for pair in read_documents(file))
     objects = read_objects(documents, path, report, options.get("namespace", "default"))
     trace = _to_trace(objects, str(path), report, default_spread=default_spread)
     if not len(trace) and not trace.machines and (notes := trace.about.get("notes")):

@@ -14,7 +14,7 @@ from swarmlab.formats.kubernetes.controllers import CONTROLLERS, LimitRange, Pod
 from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
-from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, list_documents
+from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, has_nodes, list_documents
 from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
 
@@ -82,16 +82,23 @@ class _FileObject(NamedTuple):
             raise api.InvalidSpec(f"{self.file}: {self.title}: {error}") from error
 
 
-def list_files(path: Path) -> list[Path]:
-    """Return the file, or the documents of a folder and the manifests below it.
+def list_files(path: Path, report: SkippedRows) -> list[Path]:
+    """Return the file, or the documents of a folder. Unless these are an inventory, add the manifests below it.
 
     Raises:
         InvalidSpec: They are a chart or a kustomization. Only their tools can compute the objects.
     """
     files = list_documents(path)
     is_dump = any(plain_name(file).startswith("nodes.") for file in files) and bool(find_dumped_pods(path))
-    if path.is_dir() and not is_dump:
-        files = list(dict.fromkeys([*files, *find_manifests(path)]))
+    if is_dump:
+        return files
+    if path.is_dir():
+        below = [file for file in find_manifests(path) if file.parent != path]
+        if any(map(has_nodes, files)):
+            if folders := join_names(dict.fromkeys(str(file.parent) for file in below)):
+                report.note(f"{path} is an inventory, so manifests below it count only if `+` adds them: {folders}")
+            return files
+        files = list(dict.fromkeys([*files, *below]))
     for file in sorted(files, key=lambda file: len(file.parts)):
         name = plain_name(file)
         if name in ("chart.yaml", "kustomization.yaml", "kustomization.yml"):

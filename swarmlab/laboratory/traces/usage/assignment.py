@@ -2,6 +2,7 @@
 
 import heapq
 import re
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, compress
 from typing import NamedTuple
@@ -187,7 +188,7 @@ def _describe_skip(file: UsageSamples, others: Iterable[SeriesName], owned: Iter
     stems = sorted({re.split(r"(?<=\w)[._-]", name.name.lower())[0] for name in others})
     is_exact = len(stems) <= LISTED_IN_NOTE and not any(name.name.lower().startswith(tuple(stems)) for name in owned)
     patterns = ",".join(f"{stem}*" for stem in stems) if is_exact else "NAME,NAME*"
-    return f"'{file.table.path}?skip={file.table.headers.get('service', 'COLUMN')}:{patterns}'"
+    return shlex.quote(f"{file.table.path}?skip={file.table.headers.get('service', 'COLUMN')}:{patterns}")
 
 
 def _report_others(

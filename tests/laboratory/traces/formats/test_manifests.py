@@ -237,6 +237,15 @@ def test_files_folders_and_their_order_give_the_same_tasks():
     assert others == [first] * 3
 
 
+def test_the_folder_of_an_inventory_may_have_a_chart_below_it():
+    write("site/all.yaml", an_object("Node a"), a_controller("Deployment web"))
+    write("site/chart/Chart.yaml", {"apiVersion": "v2", "name": "shop"})
+    write("site/old/db.yaml", a_controller("StatefulSet db"))
+    trace = open_trace("site")
+    assert [kind.name for kind in trace.kinds] == ["web"]
+    assert "count only if `+` adds them: site/chart, site/old" in " ".join(trace.about["notes"])
+
+
 def test_usage_finds_the_pods_in_any_namespace():
     rows = ["NAMESPACE NAME CPU(cores) MEMORY(bytes)", "shop web-5d8f7b6c9d-x2k4p 700m 9Mi", "shop db-0 200m 9Mi"]
     Path("top.txt").write_text("\n".join(["1772442000", *rows, "1772442060", *rows]))
