@@ -1,7 +1,7 @@
 """The argument `cluster` of the plain form."""
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Protocol
 
@@ -12,9 +12,11 @@ from swarmlab.plugin.views import ClusterView
 
 
 class ClusterReader(Protocol):
-    """Reads the view that a call has at present."""
+    """Reads one view for plain objects."""
 
     view: ClusterView
+
+    def find_latest(self) -> "ClusterReader": ...
 
     def list_nodes(self, *, only_ready: bool) -> list[NodeView]: ...
 
@@ -41,12 +43,12 @@ class PlainCluster:
         "nodes, all_nodes, services, tasks, movable_tasks, node(name), service(name), now, now_seconds, rng, view"
     )
 
-    def __init__(self, find_reader: Callable[[], ClusterReader]) -> None:
-        self._find_reader = find_reader
+    def __init__(self, reader: ClusterReader) -> None:
+        self._first = reader
 
     @property
     def _reader(self) -> ClusterReader:
-        return self._find_reader()
+        return self._first.find_latest()
 
     def __repr__(self) -> str:
         return f"<cluster of {len(self.nodes)} ready nodes, {len(self.services)} services and {len(self.tasks)} tasks>"

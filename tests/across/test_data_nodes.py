@@ -125,7 +125,7 @@ def test_an_update_that_the_node_refuses_warns_and_stops_nothing_until_a_node_is
     before = cluster.tasks("db")
     assert f"db.1 waits for its volume rows on w1, which {why}" in cluster.run(f"service update {flags} db").err
     assert cluster.tasks("db") == before
-    assert "db.1 starts without its data" in cluster.run("service update --data-node 1=w2 db").err
+    assert "nothing is copied: db.1 starts with" in cluster.run("service update --data-node 1=w2 db").err
     assert cluster.running("db") == {"w2": 1}
 
 
@@ -212,8 +212,21 @@ def test_the_data_outlives_tasks_and_services(crowded, lines):
 
 def test_a_second_service_with_the_name_of_the_volume_is_not_sent_to_it(crowded):
     cluster = crowded(VOLUME)
-    cluster.type(f"service create --name other {VOLUME} postgres")
+    for name, flags in ("other", ""), ("backup", ",readonly"):
+        assert "db has the volume rows on w1" in cluster.run(f"service create --name {name} {VOLUME}{flags} box").err
     assert "w1" not in cluster.running("other")
+    assert not cluster.run(f"service create --name beside {VOLUME} --constraint node.hostname==w1 box").err
+
+
+def test_a_replica_runs_on_until_the_named_node_takes_it(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type("node drain w2")
+    result = cluster.run("service update --data-node 1=w2 --wait --timeout 100ms db")
+    assert (result.code != 0, "volume rows on w2, which is drained" in result.err) == (True, True)
+    cluster.pass_time("20m")
+    assert cluster.running("db") == {"w1": 1}
+    cluster.type("node update --availability active w2")
+    assert cluster.running("db") == {"w2": 1}
 
 
 def test_no_other_task_takes_the_place_while_the_old_one_stops(crowded):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, find_node
+from swarmlab.cli.connection.convergence import ConvergenceStatus
 from swarmlab.cli.output.formats import print_line
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.scheduling.facts.constraint import Constraints
@@ -23,7 +24,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     waits_for_data,
 )
 from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData, to_replica_data
-from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.facts.task_states import age_key, is_live
 from swarmlab.scheduling.moves import REBALANCER_STATE
 
 
@@ -112,8 +113,8 @@ async def _read_choices(client: Client, options: argparse.Namespace, service: ap
     return dict(choices)
 
 
-async def choose_data_nodes(client: Client, options: argparse.Namespace, service: api.Service) -> None:
-    """Store the choices of --data-node and --give-up-data. If one is invalid, store none."""
+async def choose_data_nodes(client: Client, options: argparse.Namespace, service: api.Service) -> dict[int, api.NodeId]:
+    """Store the choices of --data-node and --give-up-data, and return them by slot. If one is invalid, store none."""
     name, choices = api.name_of(service), await _read_choices(client, options, service)
     if (await client.status()).attached:
         raise api.Unsupported("a Docker Swarm does not return replicas to their data; use a constraint there")
@@ -147,8 +148,22 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
         await _store(client, resource, after)
         home, node = before.find_home(data), choices[after.slot]
         if home is not None and node != GIVEN_UP and node not in before.nodes[home.source]:
-            _warn(f"{after.name} starts without its data, unless you have copied its {home.text} to {names[node]}")
+            _warn(f"nothing is copied: {after.name} starts with what its {home.text} has on {names[node]}, if anything")
         _warn_of_meeting(after, node, others, names)
+    return choices
+
+
+async def replicas_arrived(client: Client, service: api.Service, nodes: dict[int, api.NodeId]) -> ConvergenceStatus:
+    """Return whether each of these replicas runs on its node. One that a scaling has removed needs none."""
+    tasks = [task for task in await client.list_tasks(api.Filters(service_ids=(service.id,))) if is_live(task)]
+    late = [
+        task
+        for task in tasks
+        if nodes.get(task.slot) and (task.node_id, task.status.state) != (nodes[task.slot], api.TaskState.RUNNING)
+    ]
+    count = len(nodes) - len({task.slot for task in late})
+    text = f"{api.name_of(service)}: {count} of {len(nodes)} replicas are on their nodes"
+    return ConvergenceStatus(not late, text, tuple(task for task in late if not task.node_id))
 
 
 def _warn_of_meeting(

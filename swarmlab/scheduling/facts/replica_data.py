@@ -245,6 +245,22 @@ class ServiceData:
                     found.setdefault(record.slot, DataHome(node.id, source, is_certain=True))
         return found
 
+    def find_other_user(self) -> tuple[str, str, api.NodeId] | None:
+        """Return a volume of which this service has no data yet, another service that has, and the node of that."""
+        mounts = [mount for mount in find_mounted_data(self._spec.task) if mount.is_plain_volume]
+        if not mounts or not remembers_data(self._view, self._spec):
+            return None
+        own = {source for record in self._records for source in record.nodes}
+        data = find_binding_data(self._spec, read_shared_storage(self._view), {mount.source for mount in mounts})
+        for source in (
+            name for name, is_certain in data.items() if is_certain and name not in own and "{{" not in name
+        ):
+            users = _index_records(self._view.table(api.Resource)).by_source.get(source, ())
+            for record in sorted(users, key=lambda each: each.since):
+                if self._view.by_name(api.Service, record.service) and self._view.node(record.nodes[source][0]):
+                    return source, record.service, record.nodes[source][0]
+        return None
+
     def meets_constraints(self, node: api.Node) -> bool:
         """Return whether the node meets the constraints of the spec."""
         placement = self._spec.task.placement

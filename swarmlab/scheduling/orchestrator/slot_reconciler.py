@@ -316,7 +316,7 @@ def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: 
     if new.status.state == api.TaskState.RUNNING:
         return stop._replace(records=(end_record(MOVED, new, old, now),)) if is_move(new) else stop
     limit = api.after(created_at(new), MOVE_TIMEOUT)
-    if context.must_leave(old) and (waits_for_room(new) or now >= limit):
+    if must_leave_node(view, old) and (waits_for_room(new) or now >= limit):
         return stop
     is_prepared = new.status.state == api.TaskState.READY or MOVE_RELEASES in new.annotations.labels
     if new.desired_state != api.TaskState.READY or (is_stop_first(new) and not is_prepared):

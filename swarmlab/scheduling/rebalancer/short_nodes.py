@@ -108,7 +108,7 @@ def find_short_nodes(
     first = max(steps[:2], key=gains.__getitem__)
     # The best single step comes first. Both follow if it is not enough.
     needs_both = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
-    chosen = [first] * (gains[first] > 0) + [steps[-1]] * bool(needs_both)
+    chosen = [first] * (gains[first] > 0) + [steps[-1]] * bool(needs_both or gains[first] <= 0)
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
     names = sorted(nodes.hostnames[at] for at in places)
     share = max(int(best[places].sum()), int(find_shares(nodes)[places].sum()))

@@ -129,10 +129,6 @@ class PlacementHistory:
         """Return the names of the slots on a node."""
         return tuple(self._on_node.get(node, {}))
 
-    def is_global(self, slot: str) -> bool:
-        """Return whether a slot with a live task belongs to a global service, so that no other node can serve it."""
-        return any(task.service_id and not task.slot for task in self._tasks.get(slot, {}).values())
-
     def _node_changed(self, node: api.Node, removed: bool) -> Iterator[NodeChange]:
         before = self.states.get(node.id, "")
         state = "gone" if removed else node_state(node)

@@ -268,8 +268,6 @@ class _VerdictTracker:
         #: Slots that lost their place because of it, and how many of them have a new one.
         self._displaced: set[str] = set()
         self._placed = 0
-        #: Those of them that belong to global services, and do not restart elsewhere.
-        self._global: set[str] = set()
         #: Slots that came to the nodes: moved ones, and others.
         self._came: Counter[bool] = Counter()
 
@@ -278,7 +276,7 @@ class _VerdictTracker:
             return
         self._nodes, self._event = tuple(nodes), "joined" if state == "ready" and not before else state
         self._placed, self._came = 0, Counter()
-        self._displaced, self._global = set(), set()
+        self._displaced = set()
         if self._event in ("back", "joined"):
             count = sum(len(self._history.slots_on(node)) for node in nodes)
             self.verdict = f"{_its(nodes)} {count_of(count, 'task')} went on." if count else f"{_it_is(nodes)} empty."
@@ -298,15 +296,13 @@ class _VerdictTracker:
         if self._event in (*AWAY, "drained"):
             if left:
                 self._displaced.add(change.slot)
-                if self._history.is_global(change.slot):
-                    self._global.add(change.slot)
             if place.node and change.slot in self._displaced:
                 self._placed += 1
             if self._displaced:
                 tasks = f"{_its(self._nodes)} {count_of(len(self._displaced), 'task')}"
                 count = len(self._displaced)
-                if self._placed and 0 < len(self._global) < count:
-                    count -= len(self._global)
+                if 0 < self._placed < count:  # Others belong to their node, or wait for it.
+                    count = self._placed
                     tasks = f"{count} of {tasks.lower()}"
                 one = "s" * (count == 1)
                 self.verdict = (

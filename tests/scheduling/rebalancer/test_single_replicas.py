@@ -21,6 +21,7 @@ from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules
 from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself
 from swarmlab.scheduling.rebalancer.planner import find_advice
+from swarmlab.scheduling.rebalancer.short_nodes import TrialResult, find_short_nodes
 from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 
 STOPS = "each service with one replica stops briefly when it moves"
@@ -71,6 +72,21 @@ def test_tasks_stay_where_they_were_placed():
     cluster = start(sizes=(4, 16, 4), allow="one-replica")
     cluster.wait(20)
     assert (count_tasks(cluster), cluster.moves) == ([2, 8, 2], 0)
+
+
+def test_the_note_has_both_steps_if_only_together_they_bring_a_task():
+    cluster = start()
+    for name in cluster.entries:
+        mount(cluster, name, f"/srv/nas/{name}")
+    context = cluster.manager._rebalancer.term.context(cluster.events.now)
+    guests, ready = np.array([9, 9, 5]), np.ones(3, bool)
+    nodes = SimpleNamespace(guests=guests, tasks=guests, ready=ready, memory_total=1 * ready, hostnames="abc")
+
+    def plan(wider):
+        has_both = bool(wider.state.settings.allow and wider.state.settings.shared)
+        return TrialResult((), guests + has_both * np.array([-1, 0, 1]))
+
+    assert "allow=one-replica shared=/srv/nas' would bring 1 task" in find_short_nodes(nodes, context, plan, "set").note
 
 
 def test_the_step_of_the_note_brings_what_it_says():

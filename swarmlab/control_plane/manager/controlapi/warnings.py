@@ -117,6 +117,16 @@ def _data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
         yield f"with the order start-first, two tasks write to {min(data)} at once; a database needs stop-first"
     service = view.by_name(api.Service, spec.annotations.name) or api.Service(spec=spec)
     bound = ServiceData(view, service, spec)
+    if other := bound.find_other_user():
+        volume, user, home = other
+        if any(
+            node.id != home and api.node_takes_tasks(node) and bound.meets_constraints(node) for node in view.nodes()
+        ):
+            [name] = (api.node_name(node) for node in view.nodes() if node.id == home)
+            yield (
+                f"{user} has the volume {volume} on {name}, and {spec.annotations.name} gets an empty one on any other "
+                f"node; the constraint node.hostname=={name} keeps it with that data"
+            )
     if not bound.sources or spec.replicated is None:
         return
     slots = sorted({task.slot for task in view.tasks_of(service.id) if is_live(task)})

@@ -84,7 +84,7 @@ class PlainCalls:
     def _prepare(self, view: ClusterView, group: Group | None = None, **others: Any) -> dict[str, Any]:
         reader = ViewReader(self._objects, view, group)
         task = reader.bind_next_task(group) if group and "task" in self._names else None
-        return {"cluster": PlainCluster(lambda: self._objects.reader), "task": task, **others}
+        return {"cluster": PlainCluster(reader), "task": task, **others}
 
     def _call(self, arguments: Mapping[str, Any]) -> Any:
         return self.function(*[arguments[name] for name in self._names])

@@ -47,6 +47,10 @@ class ViewReader(TableReader):
             self._moved[move.task] = move.to
             movable.pop(move.task, None)
 
+    def find_latest(self) -> "ViewReader":
+        """Return the reader that the objects have now, after all moves."""
+        return self.objects.reader
+
     def read_time(self) -> api.Instant:
         """Return the time of the view."""
         self.has_read_time = True

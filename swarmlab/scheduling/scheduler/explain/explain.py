@@ -228,7 +228,6 @@ def _explain_pending(
     if waits_for_data(task):
         return replace(
             _to_explanation(task, "forbidden", task.status.err),
-            shortages=(api.Shortage(DATA, task.status.err, 0),),
             suggestions=describe_ways_out(task.service_annotations.name, task.slot, task.status.err),
         )
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
