@@ -135,3 +135,18 @@ def test_a_global_service_takes_its_turn_among_rivals():
     harness = SchedulerHarness(NODES, [db, agent], host=a_host(affinity=lambda: apart("db", "agent")))
     harness.create(*(a_task(f"agent.{node.id}", agent, slot=0, node=node.id) for node in NODES), *tasks_of(db, 1))
     assert (counts(harness, "db"), counts(harness, "agent")) == ([1, 0], [0, 1])
+
+
+def test_the_rival_of_a_global_service_does_not_pass_a_higher_priority():
+    db, agent = a_service("db", 1, cpus=4), a_service("agent", mode="global")
+    high = a_service("high", 2, cpus=4, labels={"swarmlab.priority": "9"})
+    harness = SchedulerHarness(NODES, [db, agent, high], host=a_host(affinity=lambda: apart("db", "agent")))
+    agents = [a_task(f"agent.{node.id}", agent, slot=0, node=node.id) for node in NODES]
+    harness.create(*agents, *tasks_of(db, 1), *tasks_of(high, 2))
+    assert counts(harness, "high") == [1, 1]
+
+
+def test_a_rule_about_the_slots_of_neighbours_holds_beside_new_tasks():
+    host = a_host(filter=lambda node: not any(each.slot == 1 for each in node.tasks))
+    assert counts(place(host, NODES, a_service("web", 4))) == [2, 2]
+    assert "`slot` of a new task in node.tasks" in host.list_notes()[0][1]

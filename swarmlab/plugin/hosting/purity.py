@@ -35,8 +35,8 @@ MOST_ENTRIES, DEEPEST = 100_000, 40
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern))
 #: Members of containers that change them.
 _CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
-#: Methods of a node. As values, they would tell two nodes apart.
-_NODE_METHODS = frozenset(("count", "free", "label", "total"))
+#: Methods of a node and of its labels. As values, they would tell a probe from a node.
+_NODE_METHODS = split_words("count free label total get")
 #: What an instruction may change: nothing, a list or a set (`+=`), or any container.
 _NOTHING, _SEQUENCES, _ANY = range(3)
 _COMMON = (
@@ -149,6 +149,7 @@ def read_code(code: types.CodeType, outer: frozenset[str], *, is_plain: bool = T
     rules, steps = _PLAIN if is_plain else _COLUMNS, [*dis.get_instructions(code)]
     reads, doubts, changes = list[NameRead](), list[tuple[int, str]](), (_NOTHING, 0)
     cells, chained = {*code.co_cellvars, *code.co_freevars}, 0
+    loops = {step.offset for step in steps if step.opname in ("FOR_ITER", "EXTENDED_ARG")}
     for at, step in enumerate(steps):
         line = (step.positions.lineno if step.positions else None) or code.co_firstlineno
         name, is_global = step.opname, step.opname == "LOAD_GLOBAL"
@@ -164,6 +165,8 @@ def read_code(code: types.CodeType, outer: frozenset[str], *, is_plain: bool = T
                 reads.append(NameRead(variable, is_global, members, is_called, _count_arguments(steps, chained), line))
         if at > chained and (doubt := _check_step(step, steps[at - 1], rules)):
             doubts.append((line, doubt))
+        if "BACKWARD" in name and step.argval not in loops and steps[at - 1].opname != "POP_EXCEPT":
+            doubts.append((line, "has a `while` loop, which might not end for a node that is only assumed"))
         changes = max(changes, (_find_change(step), line))
     for inner in (each for each in code.co_consts if isinstance(each, types.CodeType)):
         facts = read_code(inner, outer.intersection(inner.co_freevars), is_plain=is_plain)
@@ -323,10 +326,12 @@ class _Proof:
         while members and id(value) not in self._listed and _is_namespace(value):
             member, _ = members.pop(0)
             name, found = f"{name}.{member}", inspect.getattr_static(value, member, _Doubt)
-            if type(found) is property and type(found.fget) is types.FunctionType:
+            has_fallback = inspect.getattr_static(type(value), "__getattr__", None)
+            if type(found) is property and type(found.fget) is types.FunctionType and not has_fallback:
                 value = types.MethodType(found.fget, value)
                 break
-            is_bound = type(found) in (types.FunctionType, staticmethod, types.MemberDescriptorType)
+            is_slot = type(found) is types.MemberDescriptorType and not has_fallback
+            is_bound = is_slot or type(found) in (types.FunctionType, staticmethod)
             if not (is_bound or type(value) is types.ModuleType) and inspect.getattr_static(
                 type(found), "__get__", None
             ):
@@ -336,7 +341,7 @@ class _Proof:
             return  # With one argument, it combines the entries of all nodes.
         self.check_value(value, name, place)
         for member, is_called in members:
-            if doubt := _check_member(member, is_called, self._rules):
+            if doubt := _check_member(member, is_called or type(value) is dict, self._rules):
                 raise _Doubt(f"{place} {doubt}")
 
 

@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
 from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
-from swarmlab.plugin.hosting.uncalled_hooks import inspect_hooks, merge_uncalled
+from swarmlab.plugin.hosting.uncalled_hooks import find_real_inputs, inspect_hooks, merge_uncalled
 from swarmlab.plugin.hosting.validation import (
     coerce_parameter,
     constructor_parameters,
@@ -229,10 +229,9 @@ class PluginRegistry:
 
     @property
     def real_inputs(self) -> list[tuple[str, str]]:
-        """(strategy or plugin, note) for each of `HookUsage.real_inputs`."""
-        return [
-            (name, text) for name, usage in (*self._plugin_usages, *self.strategy_usages) for text in usage.real_inputs
-        ]
+        """(strategy or plugin, note) for each result of `find_real_inputs`."""
+        subjects = (*self.hooks.plugins.items(), *((one.name, type(one)) for one, _ in self.started_strategies))
+        return [(name, text) for name, subject in subjects for text in find_real_inputs(subject)]
 
     @property
     def strategy(self) -> Strategy:

@@ -45,7 +45,7 @@ class StepwisePlanner:
         )
         self._has_plain_method = any(has_plain_form(each) for each in (strategy.place, strategy.score))
         self._retries: list[int | float | None] = []
-        self._pause = calls.pause if self._is_singly and not is_trial else None
+        self._pause = None if is_trial else calls.pause
 
     def plan(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return the plans for the batches of `groups`, as one."""
@@ -68,6 +68,9 @@ class StepwisePlanner:
         return plan
 
     def _plan_batch(self, groups: Sequence[Group], view: ClusterView) -> Plan:
+        if self._pause is not None and self._pause.stopped:
+            self._pause.stopped.update(group.id for group in groups)
+            return Plan()
         may_step = self._filters or self._has_changing_scores or self._calls.hooks.scorers
         weighted = (not each.term.hard for group in groups for each in view.binding_terms(group))
         if not (may_step or (self._calls.hooks.affinities and any(weighted))) or not isinstance(view, StepwiseView):
@@ -76,7 +79,7 @@ class StepwisePlanner:
             return self._follow(self._call_place(groups, view), groups, view)
         placements: list[Placement] = []
         for group in groups:
-            if self._stops(group):
+            if self._pause is not None and self._pause.stops(group):
                 continue
             room = view.capacity(group)
             if not np.count_nonzero(room) or (group.job and room.sum() < group.count):
@@ -90,11 +93,8 @@ class StepwisePlanner:
                 placements.append(placement)
                 view = view.after_steps(placement)
             if self._pause is not None and any(each.total for each in placements[-1:]):
-                self._pause.has_placed = True
+                self._pause.on_placement()
         return Plan(tuple(placements))
-
-    def _stops(self, group: Group) -> bool:
-        return self._pause is not None and self._pause.stops(group)
 
     def _examine(self, group: Group, view: ClusterView, room: Ints, placement: Placement | None) -> Placement | None:
         """Add the notes about a placement, and return it."""
@@ -176,10 +176,10 @@ class StepwisePlanner:
             jumps = GroupJumps(group, ladders, self._call_place) if ladders and is_free else None
             while left:
                 if steps:
-                    if self._pause is not None:
-                        self._pause.has_placed = True
-                    if self._stops(group):
-                        break
+                    if self._pause is not None and planned is None:
+                        self._pause.on_placement()
+                        if self._pause.stops(group):
+                            break
                     view = view.after(steps[-1])
                     if ladders:
                         ladders.follow(view, held, left)

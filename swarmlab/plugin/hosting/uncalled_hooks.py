@@ -34,8 +34,6 @@ class HookUsage(NamedTuple):
     #: Keys of those that it uses.
     called: tuple[str, ...] = ()
     uncalled: tuple[UncalledHook, ...] = ()
-    #: Notes for a simulation about the clocks and generators that it does not control.
-    real_inputs: tuple[str, ...] = ()
 
 
 def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
@@ -46,6 +44,17 @@ def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
     if not spec and is_shipped(subject):
         return HookUsage()
     return _HookInspector(subject, split_spec(spec)[0]).find_usage()
+
+
+def find_real_inputs(subject: Any) -> tuple[str, ...]:
+    """Return the notes about clocks and generators of a strategy class or a plugin that no simulation controls."""
+    if hasattr(subject, "remote_inputs"):
+        return tuple(subject.remote_inputs)
+    if isinstance(subject, type):
+        own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in Strategy.__mro__))
+        return tuple(list_real_inputs([member for cls in own for member in vars(cls).values()], subject))
+    hooks = () if is_shipped(subject) else _list_hooks(subject)
+    return tuple(list_real_inputs([function for _, _, function, is_marked in hooks if is_marked], subject))
 
 
 def merge_uncalled(usages: Sequence[tuple[str, HookUsage]]) -> tuple[tuple[str, str], ...]:
@@ -105,12 +114,7 @@ class _HookInspector:
                 )
         marked = [_to_key(function) for _, _, function, is_marked in _list_hooks(subject) if is_marked]
         called = [key] if self._is_strategy else marked
-        functions = [function for _, _, function, is_marked in _list_hooks(subject) if is_marked]
-        if self._is_strategy:
-            own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in Strategy.__mro__))
-            functions = [member for cls in own for member in vars(cls).values()]
-        uncalled = [one for one in uncalled if one.key not in called]
-        return HookUsage(tuple(called), tuple(uncalled), tuple(list_real_inputs(functions, subject)))
+        return HookUsage(tuple(called), tuple(one for one in uncalled if one.key not in called))
 
     def _describe_members(self, owner: Any) -> Iterator[UncalledHook]:
         is_module = owner is self._module

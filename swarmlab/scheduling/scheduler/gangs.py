@@ -32,7 +32,7 @@ def plan_with_gangs(
     Strategies get all of them at first, also those without room, so that they can let later ones wait. If one is placed
     in part, they plan again without it, and without all that are larger than the free room. Others that were placed in
     part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist. Only a
-    plan without gangs and jobs ends at the `pause`.
+    plan without gangs, jobs and groups that must be together ends at the `pause`.
     """
     #: {("job" or "gang", name): its groups}
     units: dict[tuple[str, str], list[Group]] = {}
@@ -46,7 +46,7 @@ def plan_with_gangs(
     units |= {(GANG, name): groups for name, groups in gangs.items()}
     groups = view.order_tied(requested)
     if not units:
-        host.pause = pause
+        host.pause = None if view.has_followers else pause
         try:
             return GangPlan(host.plan_groups(groups, view), {})
         finally:

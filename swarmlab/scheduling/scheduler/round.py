@@ -87,7 +87,7 @@ from swarmlab.scheduling.scheduler.filters import count_shortages, pending_code,
 from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.scheduling.scheduler.pods.pod_batches import merge_steps
-from swarmlab.scheduling.scheduler.tied_groups import sort_rivals
+from swarmlab.scheduling.scheduler.tied_groups import find_followers, sort_rivals
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 ASSIGNED = "scheduler assigned task to node"
@@ -176,6 +176,7 @@ class SchedulingRound:
         self._confirm_all([batch for batch in preassigned if batch.id not in larger], pending_tasks)
         unassigned = self._place_singles(unassigned, successors, pending_tasks)
         if larger:
+            self._pause = None  # The preassigned tasks would take the nodes of the paused ones.
             rest = self._place_apart([batch for batch in unassigned if batch.id in smaller], pending_tasks)
             unassigned = [*(each.batch for each in rest), *(each for each in unassigned if each.id not in smaller)]
             self._confirm_all([batch for batch in preassigned if batch.id in larger], pending_tasks)
@@ -209,6 +210,9 @@ class SchedulingRound:
         for group in filter(None, (self._to_group(batch, pending_tasks) for batch in preassigned)):
             ordered = sort_rivals([group, *free], {}, self._view)
             if before := ordered[: ordered.index(group)]:
+                # Those that go before a smaller rival, or with it, keep their turn.
+                is_tied = self._host.hooks.gangs or find_followers(free, self._view)
+                before = [*before, *(each for each in free if is_tied or each.priority > group.priority)]
                 smaller, larger = smaller.union(each.id for each in before), larger | {group.id}
         return smaller, larger
 

@@ -189,6 +189,11 @@ class PlacementRules(StoreReads):
         return sort_rivals(groups, followers, self) if len(groups) > 1 and self.has_rivals else groups
 
     @property
+    def has_followers(self) -> bool:
+        """Whether a group of the last `order_tied` must be with another one of it."""
+        return bool(self._root.followers)
+
+    @property
     def has_rivals(self) -> bool:
         """Whether a service has a term of `apart`."""
         return self._root.affinity_index.has_rivals

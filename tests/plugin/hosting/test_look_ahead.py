@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
+from swarmlab_plugins import affinity
 
 from swarmlab import api
 from swarmlab.plugin import Host, Strategy, hookimpl
@@ -114,6 +115,7 @@ def load_host(strategy, functions, source, *, strict):
     plugins = {
         name: SimpleNamespace(**{f"swarmlab_{hook}": hookimpl(module[name])}) for name, hook in functions.items()
     }
+    plugins["affinity"] = affinity
     if strategy == "own":
         placing = create_strategy(
             type(Strategy)("Own", (Strategy,), {"name": "own", "score": module["own"]}), {}, "own"
@@ -134,12 +136,22 @@ def draw_needs(rng):
     return {"cpus": rng.choice([0, 0.25, 1]), "memory": rng.choice([0, GIB]), **rare}
 
 
+RULES = [
+    *[{}] * 8,
+    {"port": 80},
+    {"labels": {"swarmlab.affinity.apart": "service!=s0"}},
+    {"labels": {"swarmlab.affinity.near": "service==s0 weight=2"}},
+]
+
+
 def play(seed):
     """Return all that three rounds with random code decide, with changes of the cluster between them."""
     rng = random.Random(seed)
     code = write_code(rng)
     host = load_host(*code, strict=rng.random() < 0.7)
-    services = [a_service(f"s{number}", rng.choice([3, 8, 40]), **draw_needs(rng)) for number in range(3)]
+    services = [
+        a_service(f"s{number}", rng.choice([3, 8, 40]), **draw_needs(rng), **rng.choice(RULES)) for number in range(3)
+    ]
     harness = SchedulerHarness(
         [draw_node(rng, number) for number in range(rng.choice([2, 7, 12]))], services, host=host
     )
@@ -147,6 +159,7 @@ def play(seed):
         for service in services:
             tasks = [*tasks_of(service, service.spec.replicated.replicas)]
             kind, needs = api.Annotations(name="batch"), draw_needs(rng)
+            needs["annotations"] = api.Annotations(labels=rng.choice([{}, {"swarmlab.job": service.id}]))
             tasks += [
                 a_task(f"b{service.id}{at}", slot=0, service_annotations=kind, **needs)
                 for at in range(rng.choice([0, 5]))

@@ -45,6 +45,11 @@ def create():
         return calls
     return count
 closure, cached, partial = create(), functools.cache(helper), functools.partial(draw)
+class Fallback:
+    @property
+    def weight(self): raise AttributeError
+    def __getattr__(self, name): return draw()
+FALLBACK = Fallback()
 def recursive(count): return count and recursive(count - 1)
 """
 
@@ -69,6 +74,8 @@ def define(body, arguments="self, task, node, cluster"):
         "zones = dict() ¦ for each in cluster.nodes: zones[each.label('zone')] = 1 ¦ return len(zones)",
         "try: return float(node.labels['price']) ¦ except (KeyError, ValueError): return LIST[0]",
         "return max(cluster.nodes, key=lambda each: each.cpus).name[1:] == f'{node.name:>3}'",
+        "for each in node.tasks: ¦  if each.cpus > 1: continue ¦  if each.cpus: break ¦ return max(DICT, key=DICT.get)",
+        "try: price = float(node.labels['price']) ¦ except KeyError: price = 1 ¦ total = 2 * price ¦ return -total",
         "return bool(PATTERN.match(node.name)) and 8 <= cluster.now.hour < 18",
     ],
 )
@@ -96,6 +103,7 @@ def test_ordinary_code_is_pure(body):
         *("return dict.get(node.labels, 'a')", "return isinstance(node.tasks, list)", "return undefined"),
         *("try: node + 1 ¦ except TypeError as error: return len(str(error))", "class Inner: x = draw()"),
         *("return [draw() for _ in node.tasks]", "return (lambda: self.noise)()", "with SETTINGS: pass"),
+        *("return FALLBACK.weight", "return node.labels.get == node.labels.get", "while node.free_cpus < 1: pass"),
     ],
 )
 def test_a_doubt_names_its_line(body):

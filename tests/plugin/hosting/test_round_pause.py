@@ -9,7 +9,7 @@ import pytest
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import Host, apart, hookimpl, together
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
@@ -62,3 +62,26 @@ def test_a_job_is_placed_whole():
     job = api.Annotations(labels={"swarmlab.job": "one"})
     harness = SlowPlugin().start([a_task(f"t{at:02}", slot=0, annotations=job) for at in range(20)])
     assert sum(counts(harness.lead())) == 20
+
+
+def play(services, *tasks, terms=None):
+    replicas = [tasks_of(each, each.spec.replicated.replicas) for each in services if each.spec.replicated]
+    harness = SlowPlugin().start(services, *replicas, tasks, terms=terms).lead()
+    harness.pass_time(api.SECOND)
+    return [sum(counts(harness, each.id)) for each in services]
+
+
+def test_a_later_strategy_does_not_take_the_room_of_a_paused_group():
+    high = a_service("high", 30, cpus=0.5, labels={"swarmlab.priority": "9"})
+    assert play([high, a_service("low", 1, cpus=0.5, labels={"swarmlab.strategy": "optimal"})]) == [30, 0]
+
+
+def test_services_that_must_be_together_keep_their_room():
+    services = [a_service("a", 12, cpus=0.25), a_service("b", 15, cpus=1), a_service("c", 3, cpus=1)]
+    assert play(services, terms=together("c", "a"))[2] == 3
+
+
+def test_a_global_service_does_not_take_the_nodes_of_a_paused_rival():
+    db, agent = a_service("db", 12, cpus=0.5, constraints=["node.id!=n0"]), a_service("agent", mode="global")
+    agents = [a_task(f"agent.{node.id}", agent, slot=0, node=node.id) for node in NODES]
+    assert play([db, agent], *agents, terms=apart("db", "agent")) == [12, 1]

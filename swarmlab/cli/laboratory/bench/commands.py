@@ -35,7 +35,11 @@ def scheduler(options: argparse.Namespace) -> None:
         raise UsageError("--one-off and --services cannot be combined")
     if options.distinct and not options.one_off:
         raise UsageError("--distinct needs --one-off")
-    if options.own_process and not options.all_hooks and ".py" not in f"{options.strategy} {options.plugin}":
+    if (
+        options.own_process
+        and not options.all_hooks
+        and not any(".py" in each for each in (options.strategy or "", *options.plugin))
+    ):
         raise UsageError(
             "--own-process needs --all-hooks or a --strategy or --plugin from a file; what ships runs inside"
         )

@@ -59,8 +59,20 @@ def _has_slots(task: Any) -> bool:
 
 def _read_slot(task: Any) -> int:
     if _has_slots(task):
-        _refuse("slot", "a replica that is being placed: all get their nodes together; use node.count(task.service)")
+        _report(task, "slot", "a replica that is being placed: all get their nodes together")
     return 0
+
+
+def _read_volumes(task: Any) -> tuple[()]:
+    _report(task, "local_volumes", "a task that is being placed")
+    return ()
+
+
+def _report(task: Any, member: str, why: str) -> None:
+    """Refuse a member. A rule about running tasks also meets new ones in `node.tasks`, and must not fail for that."""
+    if not task.node_id or isinstance(task, AssumedTask):
+        _refuse(member, why)
+    record_remark(f"it reads `{member}` of a new task in node.tasks, which is unknown for {why}")
 
 
 def _read_name(task: Any) -> str:
@@ -137,8 +149,7 @@ class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
         return True
 
 
-@_with_members(slot=_read_slot, name=_read_name, id=_read_id)
-@_lacking("a task that is being placed", "local_volumes")
+@_with_members(slot=_read_slot, name=_read_name, id=_read_id, local_volumes=_read_volumes)
 class PlacedTask(BoundTask, frozen=True):
     """The stand-in for a task that is being placed, or that the running decision has placed."""
 

@@ -535,6 +535,7 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
         "__doc__": described.summary,
         "__init__": create,
         "remote_usage": described.usage,
+        "remote_inputs": described.real_inputs,
         "__signature__": inspect.Signature(
             [inspect.Parameter(name, keyword, default=value) for name, value in described.parameters.items()]
         ),
@@ -587,6 +588,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         is_site_model=described.is_site_model,
         __file__=remote.spec,
         remote_usage=described.usage,
+        remote_inputs=described.real_inputs,
     )
 
 

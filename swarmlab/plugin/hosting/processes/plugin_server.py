@@ -91,7 +91,7 @@ from swarmlab.plugin.hosting.shortcuts import (
     places_singly,
     queue_needs_room,
 )
-from swarmlab.plugin.hosting.uncalled_hooks import inspect_hooks
+from swarmlab.plugin.hosting.uncalled_hooks import find_real_inputs, inspect_hooks
 from swarmlab.plugin.hosting.validation import (
     call_located,
     constructor_parameters,
@@ -148,6 +148,8 @@ class PluginServer(PluginConnection):
         self._values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
         #: Time limit of the last call.
         self._seconds = 0.0
+        #: The manager's version of the plugin API, which code without a version gets.
+        self._api = API
 
     def run(self) -> None:
         """Answer calls until the manager ends."""
@@ -199,7 +201,7 @@ class PluginServer(PluginConnection):
         return message
 
     def serve(self, call: Call) -> None:
-        token = USED_NAMES.set(set())
+        token, self._api = USED_NAMES.set(set()), call.api
         try:
             if call.is_muted:
                 call_muted(partial(super().serve, call))
@@ -272,7 +274,7 @@ class PluginServer(PluginConnection):
         with use_source(split_spec(spec)[0], source) as used:
             cls, origin = load_strategy_class(spec, Catalog() if is_file(spec) else self._installed)
         self._classes[spec, bytes(used)] = cls
-        return _describe_strategy(cls, origin, bytes(used))
+        return _describe_strategy(cls, origin, self._api, bytes(used))
 
     def create_strategy(
         self, number: int, spec: str, source: bytes, parameters: Mapping[str, Any]
@@ -297,7 +299,7 @@ class PluginServer(PluginConnection):
             self._plugins[number][ADVANCE_POOL] = HookFunction(name, loop.advance, ("request", "options"))
         return LoadedPlugin(
             name=name,
-            api=getattr(plugin, "api", API),
+            api=getattr(plugin, "api", self._api),
             hooks={
                 hook: tuple((one.arguments, one.rank, source_location(one.function)) for one in own[hook])
                 for hook in own
@@ -312,6 +314,7 @@ class PluginServer(PluginConnection):
             is_site_model=is_site_model(plugin),
             source=bytes(used),
             usage=inspect_hooks(plugin, spec if used else ""),
+            real_inputs=find_real_inputs(plugin),
         )
 
     def is_strategy(self, spec: str) -> bool:
@@ -322,7 +325,7 @@ class PluginServer(PluginConnection):
         strategies, broken = load_offers(catalog.strategies, origins)
         plugins, broken_plugins = load_offers(catalog.plugins, origins)
         return InstalledPlugins(
-            strategies=tuple(_describe_strategy(cls, origin) for cls, origin in strategies.values()),
+            strategies=tuple(_describe_strategy(cls, origin, self._api) for cls, origin in strategies.values()),
             plugins={name: origin for name, (_, origin) in plugins.items()},
             broken={**catalog.broken, **broken, **broken_plugins},
         )
@@ -366,13 +369,15 @@ def _value_types(result: Any) -> tuple[type[Value], ...]:
     return tuple(kind for kind in get_args(result) or (result,) if inspect.isclass(kind) and issubclass(kind, Value))
 
 
-def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") -> LoadedStrategy:
+def _describe_strategy(
+    cls: type[Strategy], origin: str, version: tuple[int, int], source: bytes = b""
+) -> LoadedStrategy:
     return LoadedStrategy(
         name=cls.name,
         title=cls.__name__,
         summary=inspect.getdoc(cls) or "",
         aim=cls.aim,
-        api=cls.api,
+        api=version if cls.api is API else cls.api,
         deadline_seconds=cls.deadline_seconds,
         is_stateless=is_stateless(cls),
         places_in_order=places_in_order(cls),
@@ -389,6 +394,7 @@ def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") ->
         origin=origin,
         source=source,
         usage=inspect_hooks(cls, origin if source else ""),
+        real_inputs=find_real_inputs(cls),
     )
 
 

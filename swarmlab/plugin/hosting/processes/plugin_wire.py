@@ -14,7 +14,7 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import CallCancelled, ClusterView, Move, Moves, NodeTable, Option, Placement, Plan, hookspecs
+from swarmlab.plugin import API, CallCancelled, ClusterView, Move, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.muting import IS_MUTED
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer
@@ -67,6 +67,8 @@ class Call(msgspec.Struct, tag="call", array_like=True, frozen=True):
     values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
     #: Whether the caller is within `call_muted`.
     is_muted: bool = False
+    #: The caller's version of the plugin API. Release 0.6 sends none.
+    api: tuple[int, int] = (1, 2)
 
 
 class Answer(msgspec.Struct, tag="answer", array_like=True, frozen=True):
@@ -116,6 +118,7 @@ class LoadedStrategy(api.Value, frozen=True, kw_only=True):
     #: Its file and the neighbours, as `use_source` encodes them; empty if it is installed.
     source: bytes = b""
     usage: HookUsage = HookUsage()
+    real_inputs: tuple[str, ...] = ()
 
 
 class LoadedPlugin(api.Value, frozen=True, kw_only=True):
@@ -136,6 +139,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
     is_site_model: bool = False
     source: bytes = b""
     usage: HookUsage = HookUsage()
+    real_inputs: tuple[str, ...] = ()
 
 
 class InstalledPlugins(api.Value, frozen=True, kw_only=True):
@@ -265,7 +269,7 @@ class PluginConnection(ABC):
         released, self.released = tuple(self.released), []
         data = self.encode(arguments)
         self._send(
-            Call(target, name, data, self.seconds_left(), released, self.values_for(target, name), IS_MUTED.get())
+            Call(target, name, data, self.seconds_left(), released, self.values_for(target, name), IS_MUTED.get(), API)
         )
         while True:
             match self.receive():

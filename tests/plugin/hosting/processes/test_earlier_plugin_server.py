@@ -1,4 +1,4 @@
-"""A manager of release 0.5 keeps its plugins while the package is replaced on disk."""
+"""A manager of an earlier release keeps its plugins while the package is replaced on disk."""
 
 import subprocess
 import sys
@@ -70,3 +70,42 @@ def test_a_new_process_decides_as_the_earlier_one(tmp_path):
     before, restarted, reloaded = done.stdout.splitlines()
     assert before == restarted == reloaded
     assert [(each["n0"], sum(each.values())) for each in literal_eval(before)] == [(0, 6)] * 4
+
+
+PLAIN = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_score(task, node):
+    return task.name and node.free_cpus - len(node.tasks) - node.count("web")
+"""
+LATER_MANAGER = """
+import os, time
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+
+process, web = PluginProcess(time.monotonic_ns), a_service("web", 5)
+nodes = [a_node("small"), a_node("large", cpus=9)]
+load = lambda: Host.load("./honest.py:Roomiest", ["./mine.py"], watch=process, strict=True)
+place = lambda host: print(SchedulerHarness(nodes, web, tasks_of(web, 5), host=host).on())
+place(host := load())
+os.rename("6ce3937f", "earlier")
+os.rename("present", "6ce3937f")
+process.close()
+place(host)
+place(load())
+process.close()
+"""
+
+
+def test_a_manager_of_release_0_6_keeps_its_plain_plugins(tmp_path):
+    release = unpack_release("6ce3937f", tmp_path)
+    (tmp_path / "present").mkdir()
+    for folder, package in PACKAGES.items():
+        (tmp_path / "present" / package).symlink_to(ROOT / folder)
+    (tmp_path / "honest.py").write_text(HONEST)
+    (tmp_path / "mine.py").write_text(PLAIN)
+    words, environment = [sys.executable, "-c", LATER_MANAGER], {"PYTHONPATH": str(release)}
+    done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert done.stdout.splitlines() == ["{'large': 4, 'small': 1}"] * 3, done.stderr
