@@ -33,9 +33,10 @@ class SlowPlugin:
     def run(self, work, _):
         return work()
 
-    def start(self, *objects):
-        plugin = SimpleNamespace(swarmlab_score=hookimpl(lambda node: self.score(node)))
-        host = Host(Host.load("spread").strategy, {"mine": plugin}, watch=self)
+    def start(self, *objects, terms=None):
+        hooks = {"swarmlab_score": lambda node: self.score(node), "swarmlab_affinity": lambda: terms}
+        plugin = SimpleNamespace(**{name: hookimpl(each) for name, each in hooks.items()})
+        host = Host(Host.load("spread").strategy, {"mine": plugin}, watch=self, catalog=load_installed())
         return SchedulerHarness(NODES, *objects, host=host, hurried=True, debounce=api.MILLISECOND, lead=False)
 
 
