@@ -10,6 +10,9 @@ DOCKER_HUB = "docker.io"
 _ID = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _HUB_PREFIX = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 
+#: Image of the tasks of a simulated workload, which keeps no images.
+NO_IMAGE = "workload"
+
 
 class DigestRequest(NamedTuple):
     """An image with a tag, and the credentials for its registry."""

@@ -82,6 +82,11 @@ def _refuse() -> NoReturn:
     raise AttributeError("only the plain form has this member: take the arguments `node`, `task` or `cluster`")
 
 
+def _list_job_labels(group: Group) -> dict[str, str]:
+    values = {"job": group.job, "user": group.user, "queue": group.queue, "priority": group.priority}
+    return {f"swarmlab.{key}": str(value) for key, value in values.items() if value}
+
+
 class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
     """A node. `NodeTable` has the same for all nodes, as columns."""
 
@@ -273,7 +278,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
             state=api.TaskState.PENDING,
             desired_state=_RUNNING,
             spec_version=group.spec_version,
-            labels=group.labels,
+            labels={**group.labels, **_list_job_labels(group)} if group.job and not group.service else group.labels,
             reservation=group.reservation,
             image=group.image,
             kind=None if group.service else api.Annotations(name=group.service_name, labels=group.labels),

@@ -3,10 +3,10 @@
 import random
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Protocol
+from typing import Protocol, cast
 
 from swarmlab import api
-from swarmlab.plugin.names import record_name, to_only_service
+from swarmlab.plugin.names import ServiceName, record_name, to_only_service
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 from swarmlab.plugin.views import ClusterView
 
@@ -84,6 +84,8 @@ class PlainCluster:
 
     def service(self, name: str) -> ServiceView | None:
         """Return the service with this name or id, if it exists now. Raises InvalidSpec if several stacks have one."""
+        if isinstance(name, ServiceName) and not name.id:
+            return cast("ServiceView", name._find(name.id))  # It stands for a kind of task.
         found = self._reader.find_ids(name)
         return self._reader.find_service(to_only_service(name, found)) if found else None
 

@@ -21,13 +21,18 @@ def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]
         "swarmlab_score": find_changing(hooks.scorers, hooks),
     }
     depths = np.minimum(view.node_capacity(group), 1)
-    for hook, functions in by_hook.items():
-        for function in (each for each in functions if not is_shipped(each.function)):
-            ladder = compute_ladder(function, group, view, hooks.options, depths, hook == "swarmlab_filter")
-            if not ladder.doubt:
-                way = f"is pure, so a few calls serve all equal tasks{' and equal nodes' if function.is_plain else ''}"
-            elif ladder.is_pure:
-                way = f"is pure, but called again for each task: {ladder.doubt}"
-            else:
-                way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
-            yield f"{hook} of {function.plugin} {way}"
+    ladders = [
+        (hook, function, compute_ladder(function, group, view, hooks.options, depths, hook == "swarmlab_filter"))
+        for hook, functions in by_hook.items()
+        for function in functions
+        if not is_shipped(function.function)
+    ]
+    slow = next((hook for hook, _, ladder in ladders if ladder.doubt), "")
+    for hook, function, ladder in ladders:
+        if not slow:
+            way = f"is pure, so a few calls serve all equal tasks{' and equal nodes' if function.is_plain else ''}"
+        elif ladder.is_pure:
+            way = f"is pure, but called again for each task: {ladder.doubt or f'so is {slow}'}"
+        else:
+            way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
+        yield f"{hook} of {function.plugin} {way}"

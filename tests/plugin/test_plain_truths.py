@@ -108,6 +108,19 @@ def test_tasks_without_a_service_count_by_their_kind():
     assert (counts(harness), len(harness.pending())) == ([2, 2], 1)
 
 
+def test_a_task_of_a_job_has_its_labels_and_its_kind_while_it_is_placed():
+    def score(task, cluster, node):
+        seen.append((task.labels["swarmlab.user"], len(cluster.service(task.service).tasks), task.image))
+
+    seen, host = [], a_host(score=score)
+    job = api.Annotations(labels={"swarmlab.job": "one", "swarmlab.user": "ann"})
+    fields = {"spec": api.TaskSpec(container=api.ContainerSpec(image="workload")), "annotations": job}
+    tasks = [a_task(name, slot=0, service_annotations=api.Annotations(name="batch"), **fields) for name in "ab"]
+    SchedulerHarness(NODES[:1], tasks, host=host)
+    assert sorted(set(seen)) == [("ann", 0, "workload"), ("ann", 1, "workload")]
+    assert "a workload keeps none" in host.list_notes()[0][1]
+
+
 def test_objects_outlive_their_round_and_grow_older():
     def measure(cluster):
         [task] = cluster.node("n0").tasks

@@ -12,6 +12,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_node_bound
 from swarmlab.laboratory.traces.machines import USUAL_LABELS
 from swarmlab.laboratory.traces.trace import TaskKind, TraceMachine
@@ -66,7 +67,7 @@ def service_rules(spec: api.ServiceSpec) -> api.ServiceSpec:
     own = spec.task.container or api.ContainerSpec()
     check = own.healthcheck
     container = api.ContainerSpec(
-        image="workload",
+        image=NO_IMAGE,
         labels=own.labels,
         mounts=tuple(mount for mount in own.mounts if mount.type != api.MountType.CLUSTER),
         healthcheck=replace(check, test=("CMD", "true")) if check and check.test[1:] else check,

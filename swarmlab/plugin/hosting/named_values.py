@@ -41,17 +41,24 @@ class _NamedValue(NamedTuple):
     value: Any
     code: types.CodeType
     line: int
+    #: As in `NameRead`.
+    arguments: int = 0
 
 
 def list_real_inputs(functions: Iterable[Any], owner: object) -> Iterator[str]:
     """Yield a note about the first real clock and the first unseeded generator that the functions of `owner` use."""
     notes: dict[str, str] = {}
-    for name, value, code, line in _walk(functions, owner):
+    for name, value, code, line, arguments in _walk(functions, owner):
         if _is_unseeded(value):
             notes.setdefault(_RANDOM, f"{name} ({Path(code.co_filename).name}, line {line})")
-        elif inspect.isbuiltin(value) and value in _CLOCKS:
+        elif inspect.isbuiltin(value) and value in _CLOCKS and not _is_conversion(value, arguments):
             notes.setdefault(_CLOCK, f"{name} ({Path(code.co_filename).name}, line {line})")
     return (f"{place} {text}" for text, place in notes.items())
+
+
+def _is_conversion(clock: Any, arguments: int) -> bool:
+    """Return whether a function of `time` gets the time that it converts."""
+    return clock.__module__ == "time" and arguments > (clock is time.strftime)
 
 
 def _is_unseeded(value: Any) -> bool:
@@ -92,7 +99,7 @@ def _walk(functions: Iterable[Any], owner: object) -> Iterator[_NamedValue]:
                 yield _NamedValue(name, value, code, read.line)
                 is_open = inspect.ismodule(value) or value is datetime or value is date
                 name, value = f"{name}.{member}", (getattr if is_open else inspect.getattr_static)(value, member, None)
-            yield _NamedValue(name, value, code, read.line)
+            yield _NamedValue(name, value, code, read.line, read.arguments)
             called = _to_function(value)
             if called and called not in found:
                 is_own = called.__module__ in modules or not called.__code__.co_filename.startswith(_LIBRARIES)

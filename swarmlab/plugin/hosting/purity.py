@@ -14,8 +14,12 @@ import math
 import os
 import re
 import statistics
+import sys
 import types
+import zlib
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from datetime import date, time, timedelta
 from functools import cache, lru_cache
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -32,7 +36,7 @@ def split_words(text: str) -> frozenset[str]:
 
 #: Most entries in the containers that a function names, and their deepest nesting.
 MOST_ENTRIES, DEEPEST = 100_000, 40
-_SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern))
+_SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern, date, timedelta))
 #: Members of containers that change them.
 _CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
 #: Methods of a node and of its labels. As values, they would tell a probe from a node.
@@ -75,7 +79,12 @@ _PLAIN = _Rules(
         "role run_time service services slot state suspect tasks hour minute weekday get items keys values index "
         "copy intersection union difference isdisjoint issubset issuperset is_integer fullmatch match search group "
         "groups"
-    ).union(_CHANGING, _NODE_METHODS, (name for name in dir(str) if not name.startswith(("_", "format")))),
+    ).union(
+        _CHANGING,
+        _NODE_METHODS,
+        split_words("date day isoweekday month most_common time total_seconds"),
+        (name for name in dir(str) if not name.startswith(("_", "format"))),
+    ),
     (
         *_list_members(builtins, "abs all any bool divmod enumerate filter float frozenset int iter len map max min"),
         *_list_members(builtins, "next pow range reversed round set sorted str sum tuple zip"),
@@ -83,7 +92,7 @@ _PLAIN = _Rules(
         *_list_members(builtins, "AttributeError ZeroDivisionError"),
         *_list_members(statistics, "fmean mean median pstdev pvariance stdev"),
         *_list_members(re, "fullmatch match search"),
-        *_MATH,
+        *(*_MATH, isinstance, time, timedelta, zlib.crc32),
     ),
 )
 _COLUMNS = _Rules(
@@ -234,12 +243,18 @@ def _list_ids(is_by_entry: bool) -> frozenset[int]:
     return frozenset(map(id, (_COLUMNS if is_by_entry else _PLAIN).functions))
 
 
+def _is_standard(value: object) -> bool:
+    """Return whether the value is a function of Python's library, whose lines would not help an author."""
+    module = value.__module__ if type(value) is types.FunctionType else ""
+    return (module or "").partition(".")[0] in sys.stdlib_module_names
+
+
 def _is_namespace(value: object) -> bool:
     """Return whether the value is an object whose members can be found without running its code."""
     kind = type(value)
     is_data = kind in _SCALARS or kind in (tuple, frozenset, list, set, dict, types.FunctionType, types.MethodType)
     lookup = inspect.getattr_static(kind, "__getattribute__")
-    return not is_data and any(lookup is each.__getattribute__ for each in (object, type, types.ModuleType))
+    return not is_data and any(lookup is each.__getattribute__ for each in (object, type, tuple, types.ModuleType))
 
 
 class _Proof:
@@ -268,7 +283,11 @@ class _Proof:
         self._seen[key], self._depth = value, self._depth + 1
         if self._depth > DEEPEST:
             raise _Doubt(f"{place} uses {name}, which is nested more than {DEEPEST} times")
-        if kind is types.FunctionType:
+        if kind is time and value.tzinfo is None:
+            pass
+        elif _is_standard(value.__func__ if kind is types.MethodType else value):
+            raise _Doubt(f"{place} uses {name}")
+        elif kind is types.FunctionType:
             self._check_function(value, ())
         elif kind is types.MethodType and type(value.__func__) is types.FunctionType:
             self._check_function(value.__func__, (value.__self__,))
@@ -321,7 +340,11 @@ class _Proof:
 
     def _check_read(self, read: NameRead, value: Any, place: str) -> None:
         name, members = read.name, [*read.members]
-        if (value is dict or value is list) and read.is_called and not (members or self._rules.is_by_entry):
+        if (
+            any(value is each for each in (dict, list, Counter))
+            and read.is_called
+            and not (members or self._rules.is_by_entry)
+        ):
             return  # Their methods, as functions, would refuse a probe.
         while members and id(value) not in self._listed and _is_namespace(value):
             member, _ = members.pop(0)
@@ -330,7 +353,7 @@ class _Proof:
             if type(found) is property and type(found.fget) is types.FunctionType and not has_fallback:
                 value = types.MethodType(found.fget, value)
                 break
-            is_slot = type(found) is types.MemberDescriptorType and not has_fallback
+            is_slot = type(found) in (types.MemberDescriptorType, type(vars(_Rules)["members"])) and not has_fallback
             is_bound = is_slot or type(found) in (types.FunctionType, staticmethod)
             if not (is_bound or type(value) is types.ModuleType) and inspect.getattr_static(
                 type(found), "__get__", None

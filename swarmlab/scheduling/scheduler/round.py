@@ -122,6 +122,8 @@ class SchedulingRound:
         self.retry_at: api.Instant | None = None
         #: Ids of the groups that a later round decides. "ID after N": all but its first N tasks.
         self.deferred: tuple[str, ...] = ()
+        #: Whether the time of the round was over. Then no round may begin before `retry_after`.
+        self.is_paused = False
         deadlines = host.caller.deadlines
         self._pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         self._columns = columns
@@ -196,6 +198,8 @@ class SchedulingRound:
         self._count_on_nodes([self._leaving.pop(task.id) for task in moving if task.id in self._leaving], -1)
         for task in moving:
             self._move(task)
+        if self._pause is not None and self._pause.stopped:
+            self.retry_after, self.is_paused = self._pause.find_rest(), True
 
     def _find_rivals(
         self, unassigned: Sequence[TaskBatch], preassigned: Sequence[TaskBatch], pending_tasks: PendingTasks
@@ -486,7 +490,6 @@ class SchedulingRound:
             self._execute(parts, groups, left, recorded)
         for name in sorted(self._pause.stopped.intersection(groups)) if self._pause else ():
             placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
-            self.retry_after = api.MILLISECOND
             self.deferred += (f"{name}{_AFTER}{placed}" if placed else name,)
         return [
             UnplacedTasks(group, left[group.id], strategy, held.get(group.id))

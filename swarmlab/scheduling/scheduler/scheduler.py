@@ -144,6 +144,8 @@ class Scheduler:
         self._strategy_busy = False
         #: Latest start of the next round; None while no timer is set.
         self._deadline: api.Instant | None = None
+        #: Earliest start of the round after a paused one.
+        self._rest_ends = api.Instant(0)
         self._proposals.reset()
         #: Nodes without recent usage samples, if a plugin measures usage.
         self._stale: frozenset[api.NodeId] = frozenset()
@@ -397,6 +399,9 @@ class Scheduler:
     def _round(self, now: api.Instant) -> Sequence[Effect]:
         if self._view is None or self._proposals.is_busy or not self._dirty:
             return ()
+        if now < self._rest_ends:
+            self._deadline = self._rest_ends
+            return [SetTimer(TICK, self._rest_ends)]
         if self._generation != self._host.registry.generation:
             self._on_other_plugins(self._view, now)
         if self.is_following:
@@ -430,6 +435,7 @@ class Scheduler:
         self._strategy_busy = scheduling_round.retry_after is not None
         if scheduling_round.retry_after is not None:
             self._deadline = api.after(now, scheduling_round.retry_after)
+            self._rest_ends = self._deadline if scheduling_round.is_paused else self._rest_ends
             effects.append(SetTimer(TICK, self._deadline))
         return effects
 

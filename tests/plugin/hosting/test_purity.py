@@ -8,7 +8,7 @@ from swarmlab.plugin.hosting.named_values import list_keys, list_real_inputs
 from swarmlab.plugin.hosting.purity import find_doubt
 
 MODULE = """
-import collections, datetime, functools, itertools, math, random, re, time, types
+import collections, datetime, fnmatch, functools, itertools, math, random, re, time, types
 import numpy as np
 from random import random as draw
 from swarmlab.plugin import Scores
@@ -50,6 +50,8 @@ class Fallback:
     def weight(self): raise AttributeError
     def __getattr__(self, name): return draw()
 FALLBACK = Fallback()
+LIMITS, OPENS = collections.namedtuple("Limits", "low")(1), datetime.time(8)
+from collections import Counter
 def recursive(count): return count and recursive(count - 1)
 """
 
@@ -76,6 +78,8 @@ def define(body, arguments="self, task, node, cluster"):
         "return max(cluster.nodes, key=lambda each: each.cpus).name[1:] == f'{node.name:>3}'",
         "for each in node.tasks: ¦  if each.cpus > 1: continue ¦  if each.cpus: break ¦ return max(DICT, key=DICT.get)",
         "try: price = float(node.labels['price']) ¦ except KeyError: price = 1 ¦ total = 2 * price ¦ return -total",
+        "return isinstance(node.name, str) + LIMITS.low + (OPENS <= cluster.now.time() < datetime.time(18))",
+        "return Counter(each.service for each in node.tasks).most_common(1)",
         "return bool(PATTERN.match(node.name)) and 8 <= cluster.now.hour < 18",
     ],
 )
@@ -100,7 +104,12 @@ def test_ordinary_code_is_pure(body):
         *("return getattr(cluster, 'rng')", "return node._reader", "return helper.__globals__", "return id(node)"),
         *("return '{0.rng}'.format(cluster)", "return (each for each in ()).gi_frame", "return type(node)"),
         *("return node is cluster.nodes[0]", "return node.count == cluster.nodes[0].count", "return hash(node)"),
-        *("return dict.get(node.labels, 'a')", "return isinstance(node.tasks, list)", "return undefined"),
+        *(
+            "return dict.get(node.labels, 'a')",
+            "return isinstance(node.tasks, list)",
+            "return fnmatch.fnmatch(node.name, 'w*')",
+            "return undefined",
+        ),
         *("try: node + 1 ¦ except TypeError as error: return len(str(error))", "class Inner: x = draw()"),
         *("return [draw() for _ in node.tasks]", "return (lambda: self.noise)()", "with SETTINGS: pass"),
         *("return FALLBACK.weight", "return node.labels.get == node.labels.get", "while node.free_cpus < 1: pass"),
@@ -143,7 +152,10 @@ def test_code_over_columns_must_compute_each_node_by_itself(value, is_proven):
         ("return random.choice(LIST)", "random.choice (mine.py, line N) does not follow the seed"),
         ("return np.random.rand()", "np.random.rand (mine.py, line N) does not follow the seed"),
         ("return self.noise", "draw (mine.py, line N) does not follow the seed"),
-        ("time.sleep(0) ¦ return self.rng.random() + random.Random(1).random() + cluster.rng.random()", None),
+        (
+            "time.sleep(0) ¦ time.gmtime(cluster.now_seconds) ¦ self.rng.random() + random.Random(1).random()",
+            None,
+        ),
     ],
 )
 def test_a_real_clock_and_an_unseeded_generator_get_a_note(body, note):

@@ -47,9 +47,10 @@ def test_each_round_is_short_and_all_decide_as_a_single_one(sizes):
     slow, rounds = SlowPlugin(), []
     harness = slow.start(services, *(tasks_of(each, size) for each, size in zip(services, sizes, strict=True)))
     harness.scheduler._on_round = lambda now, later, _: rounds.append((slow.time, harness.view, now, later))
-    harness.lead().pass_time(api.SECOND)
+    harness.lead().pass_time(api.MINUTE)
     ends = [0, *(end for end, *_ in rounds)]
     assert len(rounds) > 3
+    assert min(later[2] - earlier[2] for earlier, later in pairwise(rounds)) > 350 * api.MILLISECOND
     assert max(end - begin for begin, end in pairwise(ends)) < 350 * api.MILLISECOND
     whole = place(a_host(score=lambda node: node.free_cpus), NODES, *services)
     assert [counts(harness, each.id) for each in services] == [counts(whole, each.id) for each in services]
@@ -69,7 +70,7 @@ def test_a_job_is_placed_whole():
 def play(services, *tasks, terms=None):
     replicas = [tasks_of(each, each.spec.replicated.replicas) for each in services if each.spec.replicated]
     harness = SlowPlugin().start(services, *replicas, tasks, terms=terms).lead()
-    harness.pass_time(api.SECOND)
+    harness.pass_time(api.MINUTE)
     return [sum(counts(harness, each.id)) for each in services]
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE
 from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
@@ -81,7 +82,7 @@ def task_spec(kind: TaskKind) -> api.TaskSpec:
             Constraints.parse(kind.constraints)
         except api.InvalidSpec as error:
             raise api.InvalidSpec(f"tasks of {kind.name}: {error}") from error
-    task = kind.rules.task if kind.rules else api.TaskSpec(container=api.ContainerSpec(image="workload"))
+    task = kind.rules.task if kind.rules else api.TaskSpec(container=api.ContainerSpec(image=NO_IMAGE))
     return replace(
         task,
         resources=replace(task.resources or api.ResourceRequirements(), reservations=resources),

@@ -14,6 +14,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE
 from swarmlab.control_plane.manager.controlapi.services import find_invalid_labels
 from swarmlab.formats.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_quantity
 from swarmlab.formats.kubernetes.pod_terms import (
@@ -66,7 +67,7 @@ LATER = api.SECOND
 #: Label of nodes, and annotation of pods, with models of GPUs in Alibaba's cluster of 2023.
 MODEL = f"{ALIBABA}card-model"
 _STORAGE = "ephemeral-storage"
-_GLOBAL = api.ServiceSpec(task=api.TaskSpec(container=api.ContainerSpec(image="workload")), global_=api.GlobalService())
+_GLOBAL = api.ServiceSpec(task=api.TaskSpec(container=api.ContainerSpec(image=NO_IMAGE)), global_=api.GlobalService())
 
 
 class Workload(NamedTuple):

@@ -7,6 +7,7 @@ from posixpath import normpath
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.staying_pods import explain_owner, find_eviction_ban, find_objection
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable
@@ -25,7 +26,7 @@ def with_move_rules(kind: TaskKind, pod: Pod, task: api.TaskSpec, controllers: C
         return kind
     if why := _explain_staying(pod, task, kind.labels.get(ORDER, ""), controllers):
         return replace(kind, labels={**kind.labels, MoveRules.OBJECTION: why})
-    container = api.ContainerSpec(image="workload", mounts=tuple(_list_mounts(task)))
+    container = api.ContainerSpec(image=NO_IMAGE, mounts=tuple(_list_mounts(task)))
     rules = api.ServiceSpec(task=api.TaskSpec(container=container), replicated=api.ReplicatedService(0))
     return replace(kind, rules=replace(rules, update=_ONE_BY_ONE))
 

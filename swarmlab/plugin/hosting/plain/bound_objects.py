@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import Any, NoReturn, TypeVar
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE, without_digest
 from swarmlab.plugin.names import record_name, record_remark
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 
@@ -82,6 +83,12 @@ def _read_name(task: Any) -> str:
     return name
 
 
+def _read_image(bound: Any) -> str:
+    if (image := without_digest(bound._stored.image)) == NO_IMAGE:
+        record_remark(f"it reads an image, but a workload keeps none, so each is {NO_IMAGE!r}; use a label or the name")
+    return image
+
+
 def _read_id(_: Any) -> str:
     record_remark(_NO_ID)
     return ""
@@ -124,6 +131,7 @@ class BoundNode(_NamedObject, NodeView, frozen=True):
     """A node. It lasts until a node changes."""
 
 
+@_with_members(image=_read_image)
 class BoundService(_NamedObject, ServiceView, frozen=True, dict=True, gc=True):
     """A service."""
 
@@ -140,7 +148,7 @@ class BoundKind(BoundService, frozen=True):
         return [task for task in self._reader.list_tasks() if task.service == self.name]
 
 
-@_with_members(age=_read_age, run_time=_read_run_time)
+@_with_members(age=_read_age, run_time=_read_run_time, image=_read_image)
 class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
     """A stored task. It lasts until a task of its node changes."""
 

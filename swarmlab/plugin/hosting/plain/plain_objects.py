@@ -12,7 +12,6 @@ import numpy as np
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.api.images import without_digest
 from swarmlab.plugin.decisions import Counts
 from swarmlab.plugin.hosting.plain.bound_objects import (
     BoundKind,
@@ -86,8 +85,9 @@ class PlainObjects(Generic[_R]):
             record_remark(
                 f"it has {service.name!r} in a set or dictionary, where only {str(name)!r} finds that service"
             )
-        labels, image = TaskLabels(service.labels), without_digest(service.image)
-        bound = self.bind(BoundService if service.id else BoundKind, service, name=name, labels=labels, image=image)
+        bound = self.bind(
+            BoundService if service.id else BoundKind, service, name=name, labels=TaskLabels(service.labels)
+        )
         return bound
 
     def _find_latest(self, service: ServiceView) -> ServiceView:
@@ -108,7 +108,6 @@ class PlainObjects(Generic[_R]):
             service=service.name,
             labels=TaskLabels({**service.labels, **task.labels}) if task.labels else service.labels,
             state=to_word(task.state),
-            image=without_digest(task.image),
         )
 
 
