@@ -37,6 +37,9 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
 def to_flags_of_ab(note: str, flag: str) -> str:
     """Return a note of the rebalancer with `flag`, such as --candidate-set, for each setting that it suggests."""
     note = note.replace("--set ", f"{flag} ").replace("(in a simulation, ", "(here, ")
+    note = re.sub(
+        r"the label swarmlab\.rebalance\.(allow=[\w-]+) lets it move", rf"\g<0>, and so does {flag} rebalancer.\1", note
+    )
     return _SHARED.sub(f"{flag} rebalancer.shared=PATH", note)
 
 

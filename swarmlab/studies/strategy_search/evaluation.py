@@ -201,7 +201,7 @@ class Judge:
                     raise api.InvalidSpec(result.error)
                 return failed(result, stage)
             if job.arm == _BASELINE:
-                self._cache.store(job.run, result)
+                self._cache.store(self._create_job(_BASELINE, job.run.seed).run, result)
             if progress is not None:
                 progress(len(self._runs.results[_CANDIDATE]) / len(self._seeds))
         pairs = self._runs.pairs(_BASELINE, _CANDIDATE)

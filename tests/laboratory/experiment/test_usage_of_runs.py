@@ -70,7 +70,7 @@ def test_a_percentile_above_one_is_refused(call):
 def test_the_advice_for_single_replicas_lets_them_move():
     write(HOT, FOUR.replace("swarmlab.rebalance.allow=one-replica", ""))
     line = f"ab --workload trace --cluster {TWO} --horizon 1h --seeds 2 --jobs 1 --candidate rebalance"
-    advice = "--set rebalancer.allow=one-replica"
+    advice = "--candidate-set rebalancer.allow=one-replica"
     assert advice in run_command(line.split()).out
     assert "verdict: better" in run_command(f"{line} {advice}".split()).out
 

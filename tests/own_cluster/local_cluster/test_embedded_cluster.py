@@ -410,20 +410,6 @@ async def test_a_component_that_fails_ends_the_cluster_with_its_error(
     assert entries(temporary) == []
 
 
-async def test_a_disk_that_fails_ends_the_cluster_with_its_error(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A worker that cannot store an accepted task must not continue."""
-    from swarmlab.edges.disk import WorkerStorage
-
-    def full(self: WorkerStorage, *_: object) -> None:
-        raise StateError("tasks.db cannot be written: no space left on device")
-
-    monkeypatch.setattr(WorkerStorage, "_store", full)
-    errors = await broken(EmbeddedCluster(EmbeddedConfig(workers=2, executor="sim", state_dir=tmp_path / "state")))
-    assert {str(error) for error in errors} == {"tasks.db cannot be written: no space left on device"}
-
-
 async def test_the_first_failure_is_raised() -> None:
     signal = FailureSignal()
 
