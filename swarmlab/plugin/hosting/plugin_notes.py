@@ -102,7 +102,7 @@ class PluginNotes:
             for kind, name in unknown
             if kind != "remark"
             and (kind != "node label" or (kind, to_label_key(name)) not in self._known)
-            and (kind != "kind of task" or ("service", name) not in self._known)
+            and (kind != "kind of task" or not (("service", name) in self._known or ("service", name) in used))
             and (kind != "service" or ("kind of task", name) not in self._known)
         ]
 
