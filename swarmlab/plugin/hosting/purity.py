@@ -4,7 +4,7 @@
 data, a listed function, or a function that is pure itself. Any other object, such as `self` or a module, may only
 stand before a dot, and then the same holds for its member. Anything else is a *doubt*, with its line.
 
-Names may be bound anew between two calls, so a proof holds only for now. It is no sandbox.
+A name may get another value between two calls, so a proof holds only for now. It is no sandbox.
 """
 
 import builtins
