@@ -115,7 +115,7 @@ class ShadowScheduler:
             )
         placed = {
             action.object.id: action.object.node_id
-            for group in scheduling_round.changes.expand()
+            for group in scheduling_round.changes.to_changes().expand()
             for action in group
             if isinstance(action, api.Update)
             and isinstance(action.object, api.Task)

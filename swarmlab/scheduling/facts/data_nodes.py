@@ -20,6 +20,8 @@ from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 RETURN_TO_DATA = "swarmlab.return-to-data"
 #: Label of the cluster object of a simulation that stands for a Docker Swarm.
 FOLLOWS_DOCKER = "swarmlab.follows-docker"
+#: Name of the reason of a task that waits because of local data.
+DATA: api.PendingCode = "data"
 #: Beginning of the error of a task that waits because of local data.
 WAITS_FOR = "it waits for "
 #: The same if its own data is no longer awaited.

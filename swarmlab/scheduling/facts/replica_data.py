@@ -214,7 +214,7 @@ class ServiceData:
         return min(names, default="")
 
     @cached_property
-    def has_rival_replicas(self) -> bool:
+    def may_meet(self) -> bool:
         """Whether two replicas would use one volume, if they met on a node."""
         replicas = self._spec.replicated.replicas if self._spec.replicated is not None else 0
         return bool(self.common_volume) and (replicas > 1 or len(self.common_nodes) > 1)

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
@@ -461,3 +462,12 @@ def pending_reason(found: Sequence[api.Shortage], code: api.PendingCode | None =
     if not found:
         return api.Reason(code, "no suitable node")
     return api.Reason(code, "no suitable node ({})", ("; ".join(shortage.text for shortage in found),))
+
+
+def refusal_reason(refused: Sequence[Refusals], place: int) -> api.Reason:
+    """Return why one node refuses the group."""
+    alone = [replace(refusal, mask=refusal.mask[place : place + 1]) for refusal in refused]
+    found = [shortage for shortage in count_shortages(alone) if shortage.nodes]
+    if not found:
+        return api.Reason("plugin", "the other tasks of the group take what is left")
+    return api.Reason(pending_code(found), "; ".join(shortage.text for shortage in found))

@@ -33,6 +33,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.scheduling.facts.data_nodes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
@@ -41,7 +42,6 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occu
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
-from swarmlab.scheduling.scheduler.data_return import DATA
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
@@ -425,12 +425,12 @@ class Scheduler:
             self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
         effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host), *timers]
         if self._places:
-            effects += scheduling_round.records
+            effects += scheduling_round.changes.records
         if self._host.evaluator.is_busy:
             effects.append(SetTimer(EVALUATION_TICK, api.after(now, api.SECOND)))
-        changes = scheduling_round.changes
+        changes = scheduling_round.changes.to_changes()
         if changes and self._places:
-            self._decisions = scheduling_round.decisions
+            self._decisions = scheduling_round.changes.decisions
             effects += self._proposals.propose_changes(changes)
         self._strategy_busy = scheduling_round.retry_after is not None
         if scheduling_round.retry_after is not None:
@@ -456,7 +456,7 @@ class Scheduler:
         self.next_turn = first if first < NEVER else None
         if self.next_turn is None:
             return [CancelTimer(QUEUE_TICK)] if queue or had_timer else ()
-        return [SetTimer(QUEUE_TICK, max(self.next_turn, api.after(scheduling_round.view.now, self._debounce)))]
+        return [SetTimer(QUEUE_TICK, max(self.next_turn, api.after(scheduling_round.changes.view.now, self._debounce)))]
 
     def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""

@@ -9,6 +9,7 @@ from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
 from swarmlab.scheduling.scheduler import round as scheduling_round
+from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
 CLUSTER = "4x8cpu/32GiB/gpu=2"
@@ -73,13 +74,13 @@ def compare(monkeypatch, planned):
     """Return a function that checks a run against one without shortcuts, and returns the share of its plans."""
 
     def check(*arguments, **options):
-        placements, add_record = [], scheduling_round.SchedulingRound._add_record
+        placements, add_record = [], RoundChanges.add_record
 
         def record(self, *given):
             add_record(self, *given)
             placements.append((self.view.now, self.records[-1]))
 
-        monkeypatch.setattr(scheduling_round.SchedulingRound, "_add_record", record)
+        monkeypatch.setattr(RoundChanges, "add_record", record)
         jobs = run_workload(*arguments, **options).jobs
         count, with_shortcuts, placements = len(planned), placements, []
         monkeypatch.setattr(Host, "shortcuts", None)

@@ -42,6 +42,7 @@ from swarmlab.scheduling.scheduler.queue.node_units import free_units, sum_units
 from swarmlab.scheduling.scheduler.queue.queue_places import describe_places
 from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
 from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
@@ -85,17 +86,17 @@ class JobQueue:
         at: api.Instant | None = None,
     ) -> None:
         """Add the decisions about all pending tasks to the round. `at`: the time of the turn, to repeat one."""
-        index, self.last_turn = self.index, None
+        index, round_changes, self.last_turn = self.index, scheduling_round.changes, None
         if self._awaits_client:
             self._awaits_client = bool(index.stopping)
             if not self._awaits_client:
-                self._settle(scheduling_round)
+                self._settle(round_changes)
             return
-        held = self._settle(scheduling_round)
+        held = self._settle(round_changes)
         # The turn must see these changes in the store.
-        self.is_due = bool(scheduling_round.actions)
+        self.is_due = bool(round_changes.actions)
         if held:
-            with scheduling_round.refusing(reserved_nodes(held, scheduling_round.view)):
+            with round_changes.refusing(reserved_nodes(held, round_changes.view)):
                 scheduling_round.decide(pending_tasks, deferred)
         elif len(pending_tasks) > index.pending or index.has_services:
             scheduling_round.decide(pending_tasks, deferred)
@@ -103,10 +104,10 @@ class JobQueue:
             pending_tasks.set_codes((task, "turn") for tasks in index.tasks.values() for task in tasks)
         if self.is_due or index.broken:
             return
-        now, timer, self.next_turn = scheduling_round.view.now, self.next_turn, None
+        now, timer, self.next_turn = round_changes.view.now, self.next_turn, None
         if index.elastic or index.pending or held:
             is_timer = timer is not None and 0 <= now - timer <= _MOST_DELAY
-            self._run_turn(scheduling_round, held, at or (timer if timer is not None and is_timer else now))
+            self._run_turn(round_changes, held, at or (timer if timer is not None and is_timer else now))
 
     def held_plans(self, view: SchedulerView) -> dict[str, JobPlan]:
         """Return the plans of the jobs for which room is held."""
@@ -115,39 +116,39 @@ class JobQueue:
 
     # --- held room
 
-    def _settle(self, scheduling_round: SchedulingRound) -> dict[str, JobPlan]:
+    def _settle(self, round_changes: RoundChanges) -> dict[str, JobPlan]:
         """Start the jobs whose held room is free, and release the room that is lost. Return the plans that wait on."""
-        index, now = self.index, scheduling_round.view.now
+        index, now = self.index, round_changes.view.now
         for job in index.partial:
-            if is_kubernetes(scheduling_round.view.snapshot.cluster()):
+            if is_kubernetes(round_changes.view.snapshot.cluster()):
                 # No pod is stopped there. The rest of the gang leaves the queue, and starts as soon as it has room.
                 rest = (task for task in index.tasks[job].values() if task.status.state is api.TaskState.PENDING)
-                scheduling_round.actions += [(api.Update(replace(task, job_iteration=None)),) for task in rest]
+                round_changes.actions += [(api.Update(replace(task, job_iteration=None)),) for task in rest]
                 continue
             changes = _TaskChanges(index, now)
             changes.stop(job, "stopped, since another task of its gang has ended")
-            scheduling_round.add_together(changes.steps())
+            round_changes.add_together(changes.steps())
         if not index.held:
             return {}
-        plans, waiting = self.held_plans(scheduling_round.view), dict[str, JobPlan]()
-        later = self._after_victims(scheduling_round.view)
+        plans, waiting = self.held_plans(round_changes.view), dict[str, JobPlan]()
+        later = self._after_victims(round_changes.view)
         for job in [job for job in index.in_order() if job in index.held] if index.has_services else list(index.held):
             found = plans.get(job)
             if found is None or later.why_infeasible(found.plan) or not can_start(index.tasks[job].values()):
-                self._release(job, scheduling_round)
+                self._release(job, round_changes)
                 continue
             later = later.after(found.plan)
-            if not self._assign_if_free(job, found, scheduling_round):
+            if not self._assign_if_free(job, found, round_changes):
                 waiting[job] = found
         if not index.has_services:
             index.held.clear()
         return waiting
 
-    def _release(self, job: str, scheduling_round: SchedulingRound) -> None:
+    def _release(self, job: str, round_changes: RoundChanges) -> None:
         if self.index.has_services:
-            changes = _TaskChanges(self.index, scheduling_round.view.now)
+            changes = _TaskChanges(self.index, round_changes.view.now)
             changes.stop(job, "")
-            scheduling_round.add_together(changes.steps())
+            round_changes.add_together(changes.steps())
         else:
             self.index.repeat(job)
 
@@ -159,9 +160,9 @@ class JobQueue:
     def _after_victims(self, view: SchedulerView) -> SchedulerView:
         return view.without_tasks(tasks_on_nodes(self._stopping(view), view)) if self.index.stopping else view
 
-    def _assign_if_free(self, job: str, found: JobPlan, scheduling_round: SchedulingRound) -> bool:
+    def _assign_if_free(self, job: str, found: JobPlan, round_changes: RoundChanges) -> bool:
         """Assign the tasks of a job, unless a victim is in the way, or one of its own earlier tasks may still run."""
-        index, view = self.index, scheduling_round.view
+        index, view = self.index, round_changes.view
         if any(task.status.state is not api.TaskState.PENDING for task in index.tasks[job].values()):
             return False
         if any(index.stopping[task.id] == job for task in self._stopping(view)) or view.why_infeasible(found.plan):
@@ -172,14 +173,14 @@ class JobQueue:
             batches = [
                 TaskBatch(one.id, tuple(_with_labels(task, labels) for task in one.tasks), one.names) for one in batches
             ]
-        scheduling_round.assign_job(found.parts, found.groups, batches)
+        round_changes.assign_job(found.parts, found.groups, batches)
         return True
 
     # --- turns
 
-    def _run_turn(self, scheduling_round: SchedulingRound, held: Mapping[str, JobPlan], now: api.Instant) -> None:
+    def _run_turn(self, round_changes: RoundChanges, held: Mapping[str, JobPlan], now: api.Instant) -> None:
         index, host, caller = self.index, self._host, self._host.caller
-        view, is_live = self._after_victims(scheduling_round.view), index.has_services
+        view, is_live = self._after_victims(round_changes.view), index.has_services
         index.preemptions = {entry for entry in index.preemptions if entry[0] > view.now - BUDGET_WINDOW}
         had_faults = caller.has_faults
         budget = (0 if had_faults else host.preemption_budget) if is_live else None
@@ -212,14 +213,14 @@ class JobQueue:
             timers.append(min(ends, default=None))
         self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < NEVER), default=None)
         starts = {job: job_plan for job, job_plan in draft.starts.items() if job_plan is not held.get(job)}
-        self._carry_out(scheduling_round, starts, draft)
+        self._carry_out(round_changes, starts, draft)
         if is_live:
-            scheduling_round.records += [Record("queue-note", {"text": text}) for text in host.notes[known_notes:]]
+            round_changes.records += [Record("queue-note", {"text": text}) for text in host.notes[known_notes:]]
             nodes = {job: tuple(job_plan.nodes(view)) for job, job_plan in starts.items()}
             self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
             self.is_due = bool(starts or draft.victims)
             if not self.is_due:
-                scheduling_round.actions += describe_places(
+                round_changes.actions += describe_places(
                     index,
                     draft,
                     held,
@@ -264,8 +265,8 @@ class JobQueue:
                 draft.start(job, [])
         return draft
 
-    def _carry_out(self, scheduling_round: SchedulingRound, starts: Mapping[str, JobPlan], draft: TurnDraft) -> None:
-        index, view, victims = self.index, scheduling_round.view, draft.victims
+    def _carry_out(self, round_changes: RoundChanges, starts: Mapping[str, JobPlan], draft: TurnDraft) -> None:
+        index, view, victims = self.index, round_changes.view, draft.victims
         changes = _TaskChanges(index, view.now)
         for job, by in victims.items():
             fields = {"job": job, "tasks": len(index.tasks[job])}
@@ -273,31 +274,31 @@ class JobQueue:
                 fields["by"] = by or "the queue"
                 changes.stop(job, f"preempted by {fields['by']}", is_preemption=True)
             elif job in draft.resized and job in starts:
-                self._return_to_client(scheduling_round, job, draft.sizes[job], is_preemption=False)
-                scheduling_round.records.append(Record("resized", {**fields, "size": draft.sizes[job]}))
+                self._return_to_client(round_changes, job, draft.sizes[job], is_preemption=False)
+                round_changes.records.append(Record("resized", {**fields, "size": draft.sizes[job]}))
                 continue
             else:
-                self._return_to_client(scheduling_round, job, draft.sizes.get(job), is_preemption=True)
-            scheduling_round.records.append(Record("preempted", fields))
+                self._return_to_client(round_changes, job, draft.sizes.get(job), is_preemption=True)
+            round_changes.records.append(Record("preempted", fields))
         for job, size in draft.sizes.items():
             if job not in victims and size != len(index.tasks[job]):
-                self._return_to_client(scheduling_round, job, size, is_preemption=False)
+                self._return_to_client(round_changes, job, size, is_preemption=False)
         for job, job_plan in starts.items():
             if self._awaits_client:
                 index.held[job] = job_plan.nodes(view)
-            elif job in victims or not self._assign_if_free(job, job_plan, scheduling_round):
+            elif job in victims or not self._assign_if_free(job, job_plan, round_changes):
                 changes.hold(job, job_plan.nodes(view))
-        scheduling_round.add_together(changes.steps())
+        round_changes.add_together(changes.steps())
 
     def _return_to_client(
-        self, scheduling_round: SchedulingRound, job: str, size: int | None, *, is_preemption: bool
+        self, round_changes: RoundChanges, job: str, size: int | None, *, is_preemption: bool
     ) -> None:
         """Stop the tasks of a job of a workload. Its client creates them again, or `size` tasks in their place."""
         tasks: Iterable[api.Task] = self.index.tasks[job].values()
         if size is not None:
             labels = {NEXT_SIZE: str(size), NOT_PREEMPTED: "" if is_preemption else "true"}
             tasks = [_with_labels(task, labels) for task in tasks]
-        scheduling_round.actions.append(tuple(map(_stop_for_client, tasks)))
+        round_changes.actions.append(tuple(map(_stop_for_client, tasks)))
         self.index.stopping |= dict.fromkeys(self.index.tasks[job], job)
         self._awaits_client = True
 
