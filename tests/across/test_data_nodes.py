@@ -251,6 +251,38 @@ def test_a_gang_is_replaced_whole_or_not_at_all(swarm):
     assert [task.spec.resources.reservations.nano_cpus for task in cluster.tasks("db")] == [2 * 10**9] * 3
 
 
+@pytest.mark.parametrize(
+    ("obstacle", "remedy"),
+    [
+        ("node update --availability pause w3", "node update --availability active w3"),
+        ("node update --label-rm web w1", "node update --label-add web=yes w1"),
+    ],
+)
+def test_a_gang_returns_to_its_data_whole_or_not_at_all(swarm, obstacle, remedy):
+    cluster = swarm("--plugin gang --strategy binpack")
+    gang = "--label swarmlab.gang=shop"
+    cluster.type(
+        "node update --label-add web=yes w1",
+        f"service create --name db --replicas 3 --mount source=r{{{{.Task.Slot}}}},target=/d {gang} "
+        "--replicas-max-per-node 1 postgres",
+        f"service create --name web --constraint node.labels.web==yes {gang} nginx",
+    )
+    homes = {task.slot: task.node_id for task in cluster.tasks("db")}
+    cluster.type("service scale db=0 web=0", obstacle, "service scale db=3 web=1")
+    assert (cluster.running("db"), cluster.running("web")) == ({}, {})
+    assert sum("gang shop" in reason for reason in cluster.pending("db")) >= 2
+    cluster.type(remedy)
+    assert ({task.slot: task.node_id for task in cluster.tasks("db")}, cluster.running("web")) == (homes, {"w1": 1})
+
+
+def test_a_volume_is_named_as_on_its_node(crowded):
+    cluster = crowded("--mount 'source={{.Service.Name}}-{{ .Task.Slot }},target=/data'")
+    assert "waits for its volume db-1 on w1" in cluster.run("node drain w1").err
+    assert cluster.pending("db") == ["it waits for its volume db-1 on w1, which is drained"]
+    metrics = cluster.in_server(cluster.cluster.manager.metrics_snapshot)
+    assert metrics["swarmlab_service_replicas_awaiting_data"] == {("db", "db-1", "w1"): 1}
+
+
 def test_starting_first_on_local_data_gets_a_warning(crowded):
     assert "stop-first" in crowded(VOLUME).run("service update --update-order start-first db").err
 

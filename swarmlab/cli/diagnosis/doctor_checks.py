@@ -344,9 +344,9 @@ def _data(facts: ClusterFacts) -> CheckResult:
         if home.node not in names or (service.id, record.slot) not in filled:
             continue
         if find_longest_wait(service.spec, home, _LOST_NODE) != 0:
-            waiting[f"{record.service} for its {home.text}"].append(names[home.node])
+            waiting[f"{record.service} for its {home.kind} {home.source}"].append(names[home.node])
         if left := [names[node] for node in record.nodes[home.source][1:] if node in names]:
-            text = f"{record.name} is on {names[home.node]}, its earlier data ({home.source}) on {some_names(left)}"
+            text = f"{record.name} is on {names[home.node]}, its earlier data ({home.name}) on {some_names(left)}"
             back, stay = (
                 f"'swarmlab service update --data-node {record.slot}={name} {record.service}'"
                 for name in (left[0], names[home.node])

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.go_template import GoTemplate, TemplateError
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
@@ -36,11 +37,28 @@ class DataHome(NamedTuple):
     source: str
     #: It is a named volume of the driver `local`. A folder, or the volume of a plugin, may be shared.
     is_certain: bool
+    service: str
+    slot: int
+
+    @property
+    def kind(self) -> str:
+        """Either "folder" or "volume"."""
+        return "folder" if self.source.startswith("/") else "volume"
+
+    @property
+    def name(self) -> str:
+        """The source as the node names it; the template itself if that needs more than the service's name and slot."""
+        if "{{" not in self.source:
+            return self.source
+        try:
+            return GoTemplate(self.source).expand({"Service": {"Name": self.service}, "Task": {"Slot": str(self.slot)}})
+        except TemplateError:
+            return self.source
 
     @property
     def text(self) -> str:
         """The data in words, such as "volume rows"."""
-        return f"{'folder' if self.source.startswith('/') else 'volume'} {self.source}"
+        return f"{self.kind} {self.name}"
 
 
 def is_attached(view: Snapshot) -> bool:

@@ -63,7 +63,11 @@ class ReplicaData(api.Value, frozen=True):
 
     def find_home(self, data: Mapping[str, bool]) -> DataHome | None:
         """Return where this result of `find_binding_data` lies; None if the replica has written none of it."""
-        homes = [DataHome(nodes[0], source, data[source]) for source, nodes in self.nodes.items() if source in data]
+        homes = [
+            DataHome(nodes[0], source, data[source], self.service, self.slot)
+            for source, nodes in self.nodes.items()
+            if source in data
+        ]
         return max(homes, key=lambda home: home.is_certain, default=None)
 
     def with_tasks(self, slot: Sequence[api.Task]) -> "ReplicaData":
@@ -242,7 +246,8 @@ class ServiceData:
             for record in left:
                 node = self._view.node(record.nodes[source][0])
                 if node is not None and node.id not in in_use and self.meets_constraints(node):
-                    found.setdefault(record.slot, DataHome(node.id, source, is_certain=True))
+                    home = DataHome(node.id, source, is_certain=True, service=record.service, slot=record.slot)
+                    found.setdefault(record.slot, home)
         return found
 
     def find_other_user(self) -> tuple[str, str, api.NodeId] | None:

@@ -47,6 +47,8 @@ class ReplicaPlacer:
         self._displaced: dict[api.TaskId, dict[str, str]] = {}
         #: {id of a batch: its data}, if its tasks would use the volume of another replica on some nodes.
         self._common_volumes: dict[str, ServiceData] = {}
+        #: {id of a batch: the task of a gang, and all nodes but that with its data}. It is planned with its gang.
+        self._members: dict[str, tuple[TaskBatch, Refusals]] = {}
         #: Room on their nodes for the tasks that wait for their data. Only a task that was there may take it.
         self._held: list[tuple[Group, int]] = []
 
@@ -74,7 +76,8 @@ class ReplicaPlacer:
             if self._place_successor(one):
                 decided.add(one.names[0])
         self._changes.count_on_nodes(self._held, 1)
-        return [rest for batch in batches if (rest := batch.without(decided)).tasks] if decided else [*batches]
+        rest = [left for batch in batches if (left := batch.without(decided)).tasks] if decided else batches
+        return [*(batch for batch, _ in self._members.values()), *rest]
 
     def _lacks_gang(self, batch: TaskBatch, service: api.Service) -> bool:
         """Return whether the tasks are in a gang, and do not all fit in place of the old ones."""
@@ -84,6 +87,10 @@ class ReplicaPlacer:
         old = [predecessor_of(task) for task in batch.tasks if task.id in self._predecessors]
         old += _list_stopping(self._snapshot.tasks_of(service.id))
         return bool(self._host.gang(group)) and self._changes.view.without_tasks(old).total_room(group) < group.count
+
+    def _joins_gang(self, task: api.Task, group: Group) -> bool:
+        """Return whether the task is planned with its gang. One whose predecessor counts has the place of that."""
+        return bool(task.id not in self._predecessors and self._host.hooks.gangs and self._host.gang(group))
 
     def _return_to_data(self, one: TaskBatch, home: DataHome) -> bool:
         """Place a task on the node with its data, or let it wait for that. Return False if it may take another node."""
@@ -96,6 +103,11 @@ class ReplicaPlacer:
         group = self._changes.view.register_group(to_group(f"data:{task.id}", task, service, 1))
         with self._predecessors.in_place_of(one.tasks):
             refusals = [each for each in self._changes.view.refusals(group) if each.mask[place]]
+            if not refusals and self._joins_gang(task, group):
+                others = read_only(np.arange(len(self._changes.view.nodes)) != place)
+                member = replace(one, id=f"{group.id}/gang")
+                self._members[member.id] = member, Refusals(others, f"without its {home.text}", plugin=DATA)
+                return True
             if not refusals:
                 placement = Placement(group.id, np.array([place]), np.ones(1, np.int64))
                 self._changes.assign(group, placement, one, placement.nodes, self._changes.assigned, None)
@@ -127,7 +139,7 @@ class ReplicaPlacer:
         """Decide about the new task of an update or a drain. Return False if it is planned with its gang."""
         task, group = one.tasks[0], self._groups.to_group(one)
         assert group is not None, "its service exists"
-        if task.id not in self._predecessors and self._host.hooks.gangs and self._host.gang(group):
+        if self._joins_gang(task, group):
             return False
         with self._predecessors.in_place_of(one.tasks):
             for unplaced in self.place_apart([one]):
@@ -141,6 +153,12 @@ class ReplicaPlacer:
 
         If no such node is left, new replicas share a volume. One that has left its data does so only if others do.
         """
+        if not self._members:
+            return self._place_by_volumes(batches)
+        with self._changes.refusing([], {name: [others] for name, (_, others) in self._members.items()}):
+            return self._place_by_volumes(batches)
+
+    def _place_by_volumes(self, batches: Sequence[TaskBatch]) -> list[UnplacedTasks]:
         common = {batch.id: self._common_volumes[batch.id] for batch in batches if batch.id in self._common_volumes}
         if not common:
             return self._groups.place(batches)

@@ -8,8 +8,8 @@ the branch of its view that has these tasks, so it never hands out room twice. T
 first: those that have their node already, those that return to their data or replace a task, those that need any node,
 and last the new tasks of moves, which can be dropped.
 
-`ReplicaPlacer` and `GroupPlacer` decide, and `RoundChanges` has the results. A task that stays pending
-gets its reason after all groups were placed, so that the reason is still true.
+`ReplicaPlacer` and `GroupPlacer` decide, and `RoundChanges` has the results. A task that stays pending gets its reason
+after all groups were placed, so that the reason is still true.
 """
 
 from collections.abc import Collection, Iterable, Sequence

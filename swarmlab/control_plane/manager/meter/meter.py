@@ -179,7 +179,7 @@ def _count_data_waits(view: Snapshot, pending: Iterable[api.Task]) -> dict[Label
         service = view.service(task.service_id)
         if service is not None and (home := ServiceData(view, service, service.spec).find_home(task.slot)):
             node = view.node(home.node)
-            labels = api.name_of(service), home.source, api.node_name(node) if node is not None else ""
+            labels = api.name_of(service), home.name, api.node_name(node) if node is not None else ""
             found[labels] = found.get(labels, 0) + 1
     return found
 

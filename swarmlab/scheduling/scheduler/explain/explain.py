@@ -317,7 +317,7 @@ def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecor
     details = f": {_describe_node(own)}" if own is not None else ""
     if reason is not None and MOVE_TO in task.annotations.labels:
         summary = f"moved to {where}: {reason}"
-    elif not record.strategy and record.group.startswith(f"{DATA}:"):
+    elif record.group.startswith(f"{DATA}:"):
         summary = f"on {where}, which has its local data"
     elif not record.strategy:
         summary = f"on {where}, the node that it was created for"
