@@ -112,6 +112,7 @@ def test_ordinary_code_is_pure(body):
         ),
         *("try: node + 1 ¦ except TypeError as error: return len(str(error))", "class Inner: x = draw()"),
         *("return [draw() for _ in node.tasks]", "return (lambda: self.noise)()", "with SETTINGS: pass"),
+        "return cluster.now.now().minute",
         *("return FALLBACK.weight", "return node.labels.get == node.labels.get", "while node.free_cpus < 1: pass"),
     ],
 )
