@@ -17,7 +17,8 @@ from swarmlab.laboratory.experiment.players.trace_objects import node_of, servic
 from swarmlab.laboratory.traces.formats.kubernetes import to_trace
 from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Group, Host
-from swarmlab.scheduling.scheduler.columns.demand import reservations, to_group
+from swarmlab.scheduling.facts.task_states import reservations
+from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_task
 

@@ -98,11 +98,11 @@ class SimulatedSwarm:
         worker.executor = _RecordingExecutor(worker.executor, self._received)  # type: ignore[assignment]
         self.cluster.start_worker(name)
 
-    def model(self, service: str, image: str, exit_code: int = 0, **durations: str) -> None:
+    def model(self, service: str, image: str, exit_code: int = 0, prepare_fails: float = 0, **durations: str) -> None:
         """Let tasks of this service with this image take other times: `prepare`, `start`, `run`, `stop`."""
         models = self.cluster.models
         times = {name: RandomDuration.parse(text) for name, text in durations.items()}
-        model = TaskModel(exit_code=exit_code, **times)
+        model = TaskModel(exit_code=exit_code, prepare_fails=prepare_fails, **times)
         models.tasks = replace(models.tasks, versions={**models.tasks.versions, (service, image): model})
 
     def run(self, line: str) -> CommandResult:

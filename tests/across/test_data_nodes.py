@@ -229,6 +229,60 @@ def test_a_replica_runs_on_until_the_named_node_takes_it(crowded):
     assert cluster.running("db") == {"w2": 1}
 
 
+@pytest.mark.parametrize(
+    "flags",
+    [VOLUME, f"{VOLUME} --label swarmlab.return-to-data=30s", "--mount type=bind,source=/srv/rows,target=/data"],
+)
+@pytest.mark.parametrize(
+    "then", ["service update --image better db", "service update --data-node 1=w1 db", "node rm --force w3"]
+)
+def test_a_replica_that_is_sent_to_a_drained_node_runs_on(crowded, flags, then):
+    cluster = crowded(flags)
+    before = cluster.tasks("db")
+    cluster.type("node drain w3", "service update --data-node 1=w3 db")
+    assert "nothing is copied" not in cluster.run(then).err
+    cluster.pass_time("2m")
+    assert cluster.running("db") == {"w1": 1}
+    assert cluster.tasks("db") == before or "node rm" in then
+    if "image" not in then:
+        cluster.type("service scale db=0", "service scale db=1")
+        assert cluster.running("db") == {"w1": 1}
+
+
+def test_a_replica_runs_on_while_the_named_node_lacks_its_image(crowded):
+    cluster = crowded(VOLUME)
+    before = cluster.tasks("db")
+    cluster.model("db", "postgres", prepare_fails=1)
+    cluster.type("swarm update --task-history-limit 100", "service update --data-node 1=w2 db")
+    cluster.pass_time("30s")
+    assert cluster.tasks("db") == before
+    assert 2 < len(cluster.view.tasks_of(before[0].service_id)) < 12
+
+
+def test_two_replicas_exchange_their_volumes_only_while_they_are_stopped(swarm):
+    cluster = swarm(workers=2)
+    cluster.type(f"service create --name db --replicas 2 {VOLUME} postgres")
+    nodes = {task.slot: task.node_id for task in cluster.tasks("db")}
+    exchange = f"service update --data-node 1={nodes[2]} --data-node 2={nodes[1]} db"
+    assert "db.1 would use the volume rows while db.2 still does" in cluster.run(exchange).err
+    cluster.type("service scale db=0", exchange, "service scale db=2")
+    assert {task.slot: task.node_id for task in cluster.tasks("db")} == {1: nodes[2], 2: nodes[1]}
+
+
+def test_a_job_with_the_volume_of_a_service_gets_a_warning(crowded):
+    result = crowded(VOLUME).run(f"service create --name backup --mode replicated-job {VOLUME},readonly busybox")
+    assert "db has the volume rows on w1, and backup gets an empty one" in result.err
+
+
+def test_starting_first_without_room_for_both_survives_a_misspelt_tag(crowded):
+    cluster = crowded(f"{VOLUME} --reserve-cpu 3 --update-order start-first")
+    before = cluster.tasks("db")
+    cluster.model("db", "misspelt", prepare_fails=1)
+    cluster.type("service update --image misspelt db")
+    cluster.pass_time("1m")
+    assert cluster.tasks("db") == before
+
+
 def test_no_other_task_takes_the_place_while_the_old_one_stops(crowded):
     cluster = crowded(f"{VOLUME} --reserve-cpu 3")
     cluster.model("db", "slow", stop="5s")
@@ -249,30 +303,6 @@ def test_a_gang_is_replaced_whole_or_not_at_all(swarm):
     )
     cluster.type("service update --reserve-cpu 3 db")
     assert [task.spec.resources.reservations.nano_cpus for task in cluster.tasks("db")] == [2 * 10**9] * 3
-
-
-@pytest.mark.parametrize(
-    ("obstacle", "remedy"),
-    [
-        ("node update --availability pause w3", "node update --availability active w3"),
-        ("node update --label-rm web w1", "node update --label-add web=yes w1"),
-    ],
-)
-def test_a_gang_returns_to_its_data_whole_or_not_at_all(swarm, obstacle, remedy):
-    cluster = swarm("--plugin gang --strategy binpack")
-    gang = "--label swarmlab.gang=shop"
-    cluster.type(
-        "node update --label-add web=yes w1",
-        f"service create --name db --replicas 3 --mount source=r{{{{.Task.Slot}}}},target=/d {gang} "
-        "--replicas-max-per-node 1 postgres",
-        f"service create --name web --constraint node.labels.web==yes {gang} nginx",
-    )
-    homes = {task.slot: task.node_id for task in cluster.tasks("db")}
-    cluster.type("service scale db=0 web=0", obstacle, "service scale db=3 web=1")
-    assert (cluster.running("db"), cluster.running("web")) == ({}, {})
-    assert sum("gang shop" in reason for reason in cluster.pending("db")) >= 2
-    cluster.type(remedy)
-    assert ({task.slot: task.node_id for task in cluster.tasks("db")}, cluster.running("web")) == (homes, {"w1": 1})
 
 
 def test_a_volume_is_named_as_on_its_node(crowded):

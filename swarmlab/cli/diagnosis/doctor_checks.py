@@ -27,7 +27,13 @@ from swarmlab.scheduling.allocator.carriers import (
     why_no_overlay,
 )
 from swarmlab.scheduling.allocator.networks import driver_state_name
-from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, describe_ways_out, find_longest_wait, waits_for_data
+from swarmlab.scheduling.facts.data_nodes import (
+    RETURN_TO_DATA,
+    describe_ways_out,
+    find_longest_wait,
+    name_on_node,
+    waits_for_data,
+)
 from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
@@ -344,7 +350,9 @@ def _data(facts: ClusterFacts) -> CheckResult:
         if home.node not in names or (service.id, record.slot) not in filled:
             continue
         if find_longest_wait(service.spec, home, _LOST_NODE) != 0:
-            waiting[f"{record.service} for its {home.kind} {home.source}"].append(names[home.node])
+            waiting[f"{record.service} for its {home.kind} {name_on_node(home.source, home.service)}"].append(
+                names[home.node]
+            )
         if left := [names[node] for node in record.nodes[home.source][1:] if node in names]:
             text = f"{record.name} is on {names[home.node]}, its earlier data ({home.name}) on {some_names(left)}"
             back, stay = (

@@ -90,14 +90,14 @@ async def update(options: argparse.Namespace) -> None:
 
 
 async def _choose_data_nodes(options: argparse.Namespace) -> None:
-    from swarmlab.cli.service.local_data import choose_data_nodes, replicas_arrived
+    from swarmlab.cli.service.local_data import check_arrivals, choose_data_nodes
 
     async with connect(options) as client:
         service = await find_service(client, options.service)
         nodes = await choose_data_nodes(client, options, service)
         await warn(client, service.spec)
         print(service.id)
-        await wait_for(client, options, replicas_arrived, service, nodes)
+        await wait_for(client, options, check_arrivals, service, nodes)
         await wait_for_service(client, options, service.id, rolled_back=True)
 
 

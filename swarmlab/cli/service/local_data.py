@@ -19,7 +19,9 @@ from swarmlab.scheduling.facts.data_nodes import (
     DataHome,
     describe_ways_out,
     find_binding_data,
+    find_common_volume,
     find_longest_wait,
+    name_on_node,
     to_shared_storage,
     waits_for_data,
 )
@@ -128,7 +130,7 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
         )
     tasks = sorted(await client.list_tasks(api.Filters(service_ids=(service.id,))), key=age_key)
     stored = {each.annotations.name.lower(): each for each in resources if each.kind == DATA_KIND}
-    changes = []
+    changes, common = [], find_common_volume(data)
     for slot, node in choices.items():
         empty, own = ReplicaData(name, slot), [task for task in tasks if task.slot == slot]
         resource = stored.get(empty.name.lower())
@@ -140,6 +142,11 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
             raise api.Precondition(
                 f"{empty.name} does not wait for its data; --data-node {slot}=NODE starts it on another node"
             )
+        if common and (other := _find_leaving(tasks, choices, slot)):
+            raise api.Precondition(
+                f"{empty.name} would use the volume {name_on_node(common, name)} while {name}.{other} still does, "
+                f"wanted: first 'swarmlab service scale {name}=0'"
+            )
         record = (to_replica_data(resource) or empty).with_tasks(own)
         changes.append((resource, record, record.with_choice(data, node, own)))
     names = {node.id: api.node_name(node) for node in await client.list_nodes()}
@@ -147,14 +154,21 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
     for resource, before, after in changes:
         await _store(client, resource, after)
         home, node = before.find_home(data), choices[after.slot]
-        if home is not None and node != GIVEN_UP and node not in before.nodes[home.source]:
+        is_there = any((task.slot, task.node_id) == (after.slot, node) for task in tasks if is_live(task))
+        if home is not None and node != GIVEN_UP and node not in before.nodes[home.source] and not is_there:
             _warn(f"nothing is copied: {after.name} starts with what its {home.text} has on {names[node]}, if anything")
         _warn_of_meeting(after, node, others, names)
     return choices
 
 
-async def replicas_arrived(client: Client, service: api.Service, nodes: dict[int, api.NodeId]) -> ConvergenceStatus:
-    """Return whether each of these replicas runs on its node. One that a scaling has removed needs none."""
+def _find_leaving(tasks: Iterable[api.Task], choices: dict[int, api.NodeId], slot: int) -> int | None:
+    """Return a replica that runs on the chosen node of the slot, and is sent to another one."""
+    there = (task.slot for task in tasks if is_live(task) and task.node_id and task.node_id == choices[slot])
+    return next((other for other in there if choices.get(other, choices[slot]) != choices[slot]), None)
+
+
+async def check_arrivals(client: Client, service: api.Service, nodes: dict[int, api.NodeId]) -> ConvergenceStatus:
+    """Return how many of these replicas run on their nodes. One that a scaling has removed needs none."""
     tasks = [task for task in await client.list_tasks(api.Filters(service_ids=(service.id,))) if is_live(task)]
     late = [
         task

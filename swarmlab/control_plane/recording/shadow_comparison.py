@@ -14,7 +14,7 @@ from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, Strat
 from swarmlab.framework.component import Record
 from swarmlab.framework.metrics.quality import imbalance
 from swarmlab.plugin import NOT_SEARCHED, Host, Placement, Plan, PluginError, Strategy, parse_choice
-from swarmlab.scheduling.scheduler.columns.demand import reservations
+from swarmlab.scheduling.facts.task_states import reservations
 
 REGRET_EVERY = api.Duration(30 * api.SECOND)
 #: The strategy that finds the best plan.

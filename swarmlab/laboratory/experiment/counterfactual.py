@@ -20,9 +20,9 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data, to_replica_data
-from swarmlab.scheduling.facts.task_states import created_at
+from swarmlab.scheduling.facts.task_states import created_at, reservations
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
-from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservations
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
 
 #: Number of samples of each cluster.

@@ -28,7 +28,8 @@ from swarmlab.scheduling.facts.constraint import (
     canonical_key,
     node_attribute,
 )
-from swarmlab.scheduling.scheduler.columns.demand import group_of_service, reservations
+from swarmlab.scheduling.facts.task_states import reservations
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 from swarmlab.scheduling.scheduler.filters import lacks_driver, lacks_platform
 
 #: {label of the machines: function that returns its value for a node; "" if it has none}

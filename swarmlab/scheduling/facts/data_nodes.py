@@ -47,18 +47,23 @@ class DataHome(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The source as the node names it; the template itself if that needs more than the service's name and slot."""
-        if "{{" not in self.source:
-            return self.source
-        try:
-            return GoTemplate(self.source).expand({"Service": {"Name": self.service}, "Task": {"Slot": str(self.slot)}})
-        except TemplateError:
-            return self.source
+        """The source as the node names it."""
+        return name_on_node(self.source, self.service, str(self.slot))
 
     @property
     def text(self) -> str:
         """The data in words, such as "volume rows"."""
         return f"{self.kind} {self.name}"
+
+
+def name_on_node(source: str, service: str, slot: str = "N") -> str:
+    """Return the source with its template filled in; unchanged if that needs more than these two."""
+    if "{{" not in source:
+        return source
+    try:
+        return GoTemplate(source).expand({"Service": {"Name": service}, "Task": {"Slot": slot}})
+    except TemplateError:
+        return source
 
 
 def is_attached(view: Snapshot) -> bool:
@@ -155,6 +160,11 @@ def find_binding_data(
         return {}
     shared = (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, "")))
     return find_lasting_data(spec.task, shared, written)
+
+
+def find_common_volume(data: Mapping[str, bool]) -> str:
+    """Return a local volume in a result of `find_binding_data` that has one name for all replicas, or nothing."""
+    return min((name for name, is_certain in data.items() if is_certain and ".Task.Slot" not in name), default="")
 
 
 def waits_for_data(task: api.Task) -> bool:

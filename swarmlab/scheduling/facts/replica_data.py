@@ -19,6 +19,7 @@ from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.data_nodes import (
     DataHome,
     find_binding_data,
+    find_common_volume,
     find_lasting_data,
     read_shared_storage,
     remembers_data,
@@ -84,6 +85,12 @@ class ReplicaData(api.Value, frozen=True):
             record = record._with_node(sources_given_up, (live[0].node_id,), record.since, keeps_copies=False)
         return record
 
+    def with_running_task(self, task: api.Task, view: Snapshot) -> "ReplicaData":
+        """Return the record with the node of the task in place of one that was named for it, and then removed."""
+        homes = ((source, self.nodes[source][0]) for source in find_lasting_data(task.spec) if source in self.nodes)
+        lost = [source for source, node in homes if node != GIVEN_UP and view.node(node) is None]
+        return self._with_node(lost, (task.node_id,), self.since, keeps_copies=False) if lost else self
+
     def with_choice(self, data: Iterable[str], node: api.NodeId, slot: Iterable[api.Task]) -> "ReplicaData":
         """Return the record after the operator has named the node of the data, or `GIVEN_UP`."""
         since = max([self.since, *(created_at(task) for task in slot if task.node_id)])
@@ -141,7 +148,12 @@ def load_replica_data(view: Snapshot, service: api.Service, slot: int) -> Replic
     """Return the record of a replica, with what its tasks show."""
     empty = ReplicaData(api.name_of(service), slot)
     stored = to_replica_data(view.resource(DATA_KIND, empty.name)) or empty
-    return stored.with_tasks(tasks_at(view, SlotKey(service.id, slot)))
+    tasks = tasks_at(view, SlotKey(service.id, slot))
+    record = stored.with_tasks(tasks)
+    for task in tasks:
+        if task.status.state is api.TaskState.RUNNING and is_live(task) and view.node(task.node_id) is not None:
+            record = record.with_running_task(task, view)
+    return record
 
 
 class _RecordIndex:
@@ -165,6 +177,7 @@ class ServiceData:
 
     def __init__(self, view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> None:
         self._view, self._service, self._spec = view, service, spec
+        self.name = spec.annotations.name
         #: As from `find_binding_data`; empty if the replicas may run anywhere.
         self.sources: Mapping[str, bool] = {}
         mounts = [mount for mount in find_mounted_data(spec.task) if mount.is_local]
@@ -213,9 +226,8 @@ class ServiceData:
 
     @cached_property
     def common_volume(self) -> str:
-        """A local volume that has the same name for all replicas; empty if there is none."""
-        names = (name for name, is_certain in self.sources.items() if is_certain and ".Task.Slot" not in name)
-        return min(names, default="")
+        """As from `find_common_volume`."""
+        return find_common_volume(self.sources)
 
     @cached_property
     def may_meet(self) -> bool:
@@ -253,10 +265,12 @@ class ServiceData:
     def find_other_user(self) -> tuple[str, str, api.NodeId] | None:
         """Return a volume of which this service has no data yet, another service that has, and the node of that."""
         mounts = [mount for mount in find_mounted_data(self._spec.task) if mount.is_plain_volume]
-        if not mounts or not remembers_data(self._view, self._spec):
+        # A job, such as a backup, needs the data as a replica does.
+        spec = replace(self._spec, replicated=api.ReplicatedService()) if self._spec.replicated_job else self._spec
+        if not mounts or not remembers_data(self._view, spec):
             return None
         own = {source for record in self._records for source in record.nodes}
-        data = find_binding_data(self._spec, read_shared_storage(self._view), {mount.source for mount in mounts})
+        data = find_binding_data(spec, read_shared_storage(self._view), {mount.source for mount in mounts})
         for source in (
             name for name, is_certain in data.items() if is_certain and name not in own and "{{" not in name
         ):

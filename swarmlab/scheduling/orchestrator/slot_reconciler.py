@@ -151,7 +151,9 @@ def reconcile_slot(
         new, old = pair
         if is_move(new):
             return _end_move(new, old, slot, context) or _hand_over(new, old, slot, context)
-        if context.can_hand_over(old) and not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new)):
+        is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
+        is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
+        if is_needed and is_sound and context.can_hand_over(old):
             return _hand_over(new, old, slot, context)
     elif len(live := [task for task in slot if is_live(task)]) == 1 and replaceable:
         old = live[0]
@@ -181,7 +183,7 @@ class _SlotAnalysis:
                 remaining.append(task)
             elif has_stopped(task):
                 (waiting if self._is_early(task) else gone).append(task)
-            elif context.must_leave(task):
+            elif must_leave_node(context.view, task) or (context.must_leave(task) and not context.can_hand_over(task)):
                 gone.append(task)
             else:
                 remaining.append(task)
@@ -190,7 +192,7 @@ class _SlotAnalysis:
         kept = [task for task in tasks_to_keep(remaining, context) if not self._is_done or context.is_completed(task)]
         #: Surplus tasks, and tasks that another one has replaced.
         surplus = [task for task in remaining if task not in kept]
-        self._has_clean = any(not context.is_dirty(task) for task in kept)
+        self._has_clean = any(not (context.is_dirty(task) or context.must_leave(task)) for task in kept)
         if self._has_clean or self._is_done:
             gone, waiting = gone + waiting, []
         self._gone, self._waiting, self._kept, self._surplus = gone, waiting, kept, surplus

@@ -5,14 +5,15 @@ round, when its changes are committed.
 
 **The idea.** Equal tasks form a group, which a strategy places in one call. After each placement the round continues on
 the branch of its view that has these tasks, so it never hands out room twice. The tasks with the least choice come
-first: those that have their node already, those that return to their data or replace a task, those that need any node,
-and last the new tasks of moves, which can be dropped.
+first: those that return to their data, those that have their node already, those that replace a task, those that need
+any node, and last the new tasks of moves, which can be dropped.
 
 `ReplicaPlacer` and `GroupPlacer` decide, and `RoundChanges` has the results. A task that stays pending gets its reason
 after all groups were placed, so that the reason is still true.
 """
 
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import nullcontext
 
 import numpy as np
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from swarmlab.scheduling.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_R
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
+from swarmlab.scheduling.scheduler.data_returns import DataReturns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
 from swarmlab.scheduling.scheduler.filters import count_shortages, refusal_reason
 from swarmlab.scheduling.scheduler.group_placer import GroupPlacer
@@ -48,7 +50,7 @@ class SchedulingRound:
         self.changes = RoundChanges(columns, view, host, history)
         #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
         self.retry_after: api.Duration | None = None
-        #: As `ReplicaPlacer.retry_at`.
+        #: As `DataReturns.retry_at`.
         self.retry_at: api.Instant | None = None
         #: As `GroupPlacer.deferred`.
         self.deferred: tuple[str, ...] = ()
@@ -59,7 +61,7 @@ class SchedulingRound:
     def decide(
         self, pending_tasks: PendingTasks, deferred: Collection[str] = (), backlog: Backlog | None = None
     ) -> None:
-        """Decide about preassigned tasks first, then about all others, then about moves, which are optional.
+        """Decide about all pending tasks.
 
         `deferred`: ids of the groups that a later round decides. Jobs are left to the queue, if the host has one.
         `backlog`: that of the earlier rounds, if there is neither a queue nor a history.
@@ -72,17 +74,21 @@ class SchedulingRound:
             self._end_task(task)
         groups = GroupPlacer(self.changes, self._host, pending_tasks, deferred)
         predecessors = Predecessors(self.changes, self._host)
-        replicas = ReplicaPlacer(self.changes, self._host, pending_tasks, groups, predecessors)
+        returns = DataReturns(self.changes, self._host, pending_tasks, predecessors)
+        replicas = ReplicaPlacer(self.changes, self._host, groups, predecessors, returns)
 
         def confirm(batches: Iterable[TaskBatch]) -> None:
             for batch in batches:
-                with predecessors.in_place_of(batch.tasks if predecessors else ()):
+                replaces = bool(predecessors) and any(name in predecessors for name in batch.names)
+                room = returns.without_held_room() if replaces else nullcontext()
+                with room, predecessors.in_place_of(batch.tasks if predecessors else ()):
                     if (group := groups.to_group(batch)) is not None:
                         self._confirm(group, batch, pending_tasks, predecessors)
 
         smaller, larger = self._find_rivals(unassigned, preassigned, groups)
+        unassigned = replicas.return_to_data(unassigned, successors)
         confirm(batch for batch in preassigned if batch.id not in larger)
-        unassigned = replicas.place_singles(unassigned, successors)
+        unassigned, left = replicas.place_singles(unassigned)
         if larger:
             groups.pause = None  # The preassigned tasks would take the nodes of the paused ones.
             rest = replicas.place_apart([batch for batch in unassigned if batch.id in smaller])
@@ -97,10 +103,10 @@ class SchedulingRound:
         if backlog and shortcuts:
             backlog.add(unassigned, self._snapshot)
             offers = backlog.offer(shortcuts, lambda: self.changes.view.table)
-        # The reasons are those after all placements.
-        for unplaced in [unplaced for batches in offers for unplaced in replicas.place_apart(batches)]:
+        left += [unplaced for batches in offers for unplaced in replicas.place_apart(batches)]
+        for unplaced in left:
             groups.give_reason(unplaced)
-        self.deferred, self.retry_after, self.retry_at = groups.deferred, groups.retry_after, replicas.retry_at
+        self.deferred, self.retry_after, self.retry_at = groups.deferred, groups.retry_after, returns.retry_at
         predecessors.release(moving)
         for task in moving:
             self._move(task)

@@ -24,7 +24,8 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
 from swarmlab.plugin.nodes import INTERVALS
-from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservations
+from swarmlab.scheduling.facts.task_states import reservations
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
 #: If no task was ever measured, one task counts as this part (1/100) of a mean node.
 UNKNOWN = 100

@@ -37,12 +37,13 @@ from swarmlab.scheduling.facts.data_nodes import (
     describe_unready,
     find_binding_data,
     find_longest_wait,
+    name_on_node,
     read_shared_storage,
 )
 from swarmlab.scheduling.facts.mounts import find_engine_socket
 from swarmlab.scheduling.facts.replica_data import ServiceData
-from swarmlab.scheduling.facts.task_states import is_live, may_be_running
-from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units, reservations
+from swarmlab.scheduling.facts.task_states import SlotKey, has_room, is_live
+from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.settings import SERVICE_SETTINGS
 
 #: Directory of secrets in containers.
@@ -114,7 +115,8 @@ def _data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     if api.update_config(spec).order == api.UpdateOrder.START_FIRST and (
         data := find_binding_data(spec, read_shared_storage(view))
     ):
-        yield f"with the order start-first, two tasks write to {min(data)} at once; a database needs stop-first"
+        name = name_on_node(min(data), spec.annotations.name)
+        yield f"with the order start-first, two tasks write to {name} at once; a database needs stop-first"
     service = view.by_name(api.Service, spec.annotations.name) or api.Service(spec=spec)
     bound = ServiceData(view, service, spec)
     if other := bound.find_other_user():
@@ -145,7 +147,7 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
         why = f"is {unready}"
     elif not bound.meets_constraints(node):
         why = "does not meet the constraints"
-    elif not _has_room(view, node, (service.id, slot), reservations(spec.task)):
+    elif not has_room(view, node, spec.task, SlotKey(service.id, slot)):
         why = "has too little room"
     else:
         return ""
@@ -153,16 +155,6 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
         f"a new task of {name}.{slot} waits for its {home.text} on {api.node_name(node)}, which {why}; "
         f"'swarmlab service update --data-node {slot}=NODE {name}' names another node"
     )
-
-
-def _has_room(view: Snapshot, node: api.Node, slot: tuple[api.ServiceId, int], wanted: api.Resources) -> bool:
-    """Return whether the node has the CPUs and the memory, beside the tasks of other slots."""
-    total = (node.description.resources if node.description is not None else None) or api.Resources()
-    tasks = (task for task in view.tasks_on(node.id) if is_live(task) and may_be_running(view, task))
-    taken = [reservations(task.spec) for task in tasks if (task.service_id, task.slot) != slot]
-    cpus, memory = sum(each.nano_cpus for each in taken), sum(each.memory_bytes for each in taken)
-    lacks_cpus = wanted.nano_cpus > max(total.nano_cpus - cpus, 0)
-    return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:

@@ -58,7 +58,7 @@ from swarmlab.laboratory.traces.trace import (
 )
 from swarmlab.laboratory.traces.valid_services import with_valid_services
 from swarmlab.plugin import parse_switch
-from swarmlab.scheduling.scheduler.columns.demand import reservations
+from swarmlab.scheduling.facts.task_states import reservations
 
 #: Controllers whose pods are replicas of one service.
 REPLICATED = ("ReplicaSet", "StatefulSet", "ReplicationController", "DaemonSet")

@@ -29,9 +29,8 @@ from swarmlab.plugin import (
     family_asked,
 )
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
-from swarmlab.scheduling.facts.task_states import host_ports
+from swarmlab.scheduling.facts.task_states import host_ports, reservations
 
-_NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()
 _PLATFORM_PAIR = attrgetter("os", "architecture")
 # Read for every task of every commit: a name of the module is faster than one of the class.
@@ -46,12 +45,6 @@ def occupies_node(task: api.Task) -> bool:
 def is_active(task: api.Task) -> bool:
     """Return whether the task is not shutting down."""
     return task.desired_state <= _COMPLETE
-
-
-def reservations(spec: api.TaskSpec) -> api.Resources:
-    """Return the reservations of one task; empty if there are none."""
-    resources = spec.resources
-    return (resources.reservations if resources is not None else None) or _NO_RESOURCES
 
 
 #: Key of the units that are counted and have no names.

@@ -16,7 +16,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import FAILURES
 from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
 from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
-from swarmlab.scheduling.facts.task_states import SlotKey, host_ports, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, host_ports, reservations, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
@@ -26,7 +26,6 @@ from swarmlab.scheduling.scheduler.columns.demand import (
     is_active,
     merge_holdings,
     occupies_node,
-    reservations,
 )
 from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns

@@ -32,8 +32,8 @@ from swarmlab.plugin import (
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
-from swarmlab.scheduling.facts.task_states import host_ports
-from swarmlab.scheduling.scheduler.columns.demand import held_units, reservations, to_group
+from swarmlab.scheduling.facts.task_states import host_ports, reservations
+from swarmlab.scheduling.scheduler.columns.demand import held_units, to_group
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange

@@ -14,7 +14,7 @@ from swarmlab.formats.kubernetes.rules import (
     pod_rules,
 )
 from swarmlab.formats.kubernetes.workloads import REQUESTS
-from swarmlab.scheduling.scheduler.columns.demand import reservations
+from swarmlab.scheduling.facts.task_states import reservations
 
 #: Property of a pod by which selectors are looked up: ("label", key, value), ("namespace", name, "") and so on.
 _Anchor = tuple[str, str, str]

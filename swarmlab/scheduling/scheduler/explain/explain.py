@@ -10,13 +10,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.plugin import Group, Ints, Proof, Refusals
-from swarmlab.scheduling.facts.data_nodes import DATA, describe_ways_out, waits_for_data
+from swarmlab.scheduling.facts.data_nodes import describe_ways_out, waits_for_data
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, QUEUED, STOPPED
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.data_returns import RETURN_GROUP
 from swarmlab.scheduling.scheduler.decision_history import (
     DecisionRecord,
     NodeEvaluation,
@@ -317,7 +318,7 @@ def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecor
     details = f": {_describe_node(own)}" if own is not None else ""
     if reason is not None and MOVE_TO in task.annotations.labels:
         summary = f"moved to {where}: {reason}"
-    elif record.group.startswith(f"{DATA}:"):
+    elif record.group.startswith(RETURN_GROUP):
         summary = f"on {where}, which has its local data"
     elif not record.strategy:
         summary = f"on {where}, the node that it was created for"

@@ -1,0 +1,188 @@
+"""Returns tasks to the nodes with their local data, or lets them wait for these nodes."""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.component import Record
+from swarmlab.plugin import Group, Host, Placement, Refusals, Reservation, read_only
+from swarmlab.scheduling.facts.data_nodes import (
+    DATA,
+    WAITS_FOR,
+    DataHome,
+    describe_unready,
+    find_longest_wait,
+)
+from swarmlab.scheduling.facts.task_states import created_at
+from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.filters import refusal_reason, refusal_texts
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
+from swarmlab.scheduling.scheduler.predecessors import Predecessors
+from swarmlab.scheduling.scheduler.round_changes import RoundChanges
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: Beginning of the id of a group whose only task returns to its data.
+RETURN_GROUP = f"{DATA}:"
+
+
+class JointReturn(NamedTuple):
+    """A task whose node has room, and that can start only with its gang or its partners."""
+
+    batch: TaskBatch
+    group: Group
+    #: All other nodes.
+    refusals: Refusals
+    #: Its error if it gets no node; empty: that of its gang.
+    error: str
+    #: Stands for it on its node until it is planned.
+    room: tuple[Group, int]
+
+
+class DataReturns:
+    """The returns of one round. The room of a task that waits is held on its node."""
+
+    def __init__(
+        self, changes: RoundChanges, host: Host, pending_tasks: PendingTasks, predecessors: Predecessors
+    ) -> None:
+        #: When the first limited wait ends; None if there is none.
+        self.retry_at: api.Instant | None = None
+        #: {task that cannot return to its data: that node and why not, as fields of an event}
+        self.displaced: dict[api.TaskId, dict[str, str]] = {}
+        #: Those that have no node yet.
+        self.joint: dict[api.TaskId, JointReturn] = {}
+        self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
+        self._pending_tasks, self._predecessors = pending_tasks, predecessors
+        self._held_room: list[tuple[Group, int]] = []
+
+    def decide(self, tasks: Sequence[tuple[TaskBatch, DataHome]], whole: Collection[api.TaskId]) -> set[api.TaskId]:
+        """Decide about batches of one task each. Return the tasks that are not free to take any node.
+
+        `whole`: the tasks that must be planned with their gangs.
+        """
+        bound = {one.names[0] for one, home in tasks if self._return(one, home, is_joint=one.names[0] in whole)}
+        # Only now, since no room is held against a task whose data is on that node, too.
+        self._changes.count_on_nodes(self._held_room, 1)
+        if self.displaced or self.joint:
+            self._changes.subscribe(self._on_assigned)
+        return bound
+
+    def _return(self, one: TaskBatch, home: DataHome, *, is_joint: bool) -> bool:
+        """Place a task on the node with its data, or let it wait for that. Return False if it may take another node."""
+        changes, task = self._changes, one.tasks[0]
+        node, place = self._snapshot.node(home.node), changes.view.nodes.index(home.node)
+        if node is None or place is None:
+            self.displaced[task.id] = {"node": home.node, "hostname": "", "why": "its data was given up"}
+            return False
+        service = self._snapshot.service(task.service_id)
+        assert service is not None, "its data was found by the service"
+        group = changes.view.register_group(to_group(f"{RETURN_GROUP}{task.id}", task, service, 1))
+        with self._predecessors.in_place_of(one.tasks):
+            refusals = [each for each in changes.view.refusals(group) if each.mask[place]]
+            if not (refusals or is_joint):
+                placement = Placement(group.id, np.array([place]), np.ones(1, np.int64))
+                changes.assign(group, placement, one, placement.nodes, changes.assigned, None)
+                changes.add_record("placed", group, None, placement, 0)
+                return True
+            error = _describe_wait(changes.view, group, home, node, place) if refusals else ""
+        longest = find_longest_wait(service.spec, home, node) if refusals and not self._is_sent(task, home) else None
+        if longest is not None and changes.view.now < (end := api.after(created_at(task), longest)):
+            self.retry_at = min(self.retry_at or end, end)
+            error += f", for at most {api.format_duration(longest)}"
+        elif longest is not None and not _will_take(changes.view, group, node, place):
+            why = str(refusal_reason(refusals, place))
+            self.displaced[task.id] = {"node": node.id, "hostname": api.node_name(node), "why": why}
+            return False
+        is_successor = task.id in self._predecessors
+        if all(each.kind == "partner" for each in refusals) and (is_joint or not is_successor):
+            others = read_only(np.arange(len(changes.view.nodes)) != place)
+            closed, room = Refusals(others, f"without its {home.text}", plugin=DATA), self._to_room(group, place)
+            self.joint[task.id] = JointReturn(replace(one, id=f"{group.id}/joint"), group, closed, error, room)
+            changes.count_on_nodes([room], 1)
+            return True
+        self.leave_waiting(group, task, error)
+        if is_successor:
+            self._predecessors.note_blocked(task, group, place)
+        elif _may_hold_room(changes.view, group, place):
+            self._held_room.append(self._to_room(group, place))
+        return True
+
+    def _is_sent(self, task: api.Task, home: DataHome) -> bool:
+        """Return whether the operator has sent the replica to this node, and it can run on until that takes it."""
+        old = self._snapshot.task(predecessor_of(task)) if task.id in self._predecessors else None
+        return old is not None and old.node_id != home.node
+
+    def _to_room(self, group: Group, place: int) -> tuple[Group, int]:
+        """Return the CPUs and the memory of a task. They count as a task of its service only to keep its rivals away.
+
+        Otherwise its followers would start without it.
+        """
+        view = self._changes.view
+        amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
+        has_rivals = any(each.term.avoid for each in view.binding_terms(group))
+        service = group.service if has_rivals else api.ServiceId("")
+        return view.register_group(replace(group, id=f"held:{group.id}", service=service, reservation=amounts)), place
+
+    def leave_waiting(self, group: Group, task: api.Task, error: str) -> None:
+        """Leave the task pending because of local data."""
+        self._pending_tasks.set_codes([(task.id, DATA)])
+        self._changes.leave_pending(group, (task,), (error,), (api.Shortage(DATA, error, 0),), None)
+
+    @contextmanager
+    def without_held_room(self) -> Iterator[None]:
+        """Make the decisions of the context without the held room, for tasks that have a place on the node already."""
+        self._changes.count_on_nodes(self._held_room, -1)
+        yield
+        self._changes.count_on_nodes(self._held_room, 1)
+
+    @contextmanager
+    def planning_joint(self) -> Iterator[None]:
+        """Let each joint task get its node, and no other, in the context. The room of the rest is held afterwards."""
+        joint = self.joint.values()
+        self._changes.count_on_nodes([each.room for each in joint], -1)
+        with self._changes.refusing([], {each.batch.id: [each.refusals] for each in joint}):
+            yield
+        self._changes.count_on_nodes([each.room for each in joint], 1)
+
+    def _on_assigned(self, group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:
+        for task, node in zip(tasks, nodes, strict=True):
+            self.joint.pop(task.id, None)
+            if task.id in self.displaced and node != self.displaced[task.id]["node"]:
+                fields = {"service": group.service_name, "slot": task.slot, "task": task.id, "to": node}
+                self._changes.records.append(Record("data-left-behind", fields | self.displaced[task.id]))
+
+
+def list_stopping(tasks: Sequence[api.Task]) -> list[api.TaskId]:
+    """Return the tasks that are to stop, and still hold their room."""
+    return [task.id for task in tasks if occupies_node(task) and not is_active(task)]
+
+
+def _will_take(view: SchedulerView, group: Group, node: api.Node, place: int) -> bool:
+    """Return whether the node takes the group once its stopping tasks have ended, or it is connected again."""
+    stopping = list_stopping(view.snapshot.tasks_on(node.id))
+    # Such a task holds its resources and ports, but no longer counts. So its removal is only about those.
+    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
+    is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
+    may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
+    passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
+    return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])
+
+
+def _may_hold_room(view: SchedulerView, group: Group, place: int) -> bool:
+    """Return whether the node may take the group one day, so that the room which other tasks free is kept for it."""
+    nodes, wanted = view.nodes, group.reservation
+    is_large = wanted.nano_cpus <= nodes.cpu_total[place] and wanted.memory_bytes <= nodes.memory_total[place]
+    return bool(is_large) and not any(each.mask[place] and each.kind == "node" for each in view.refusals(group))
+
+
+def _describe_wait(view: SchedulerView, group: Group, home: DataHome, node: api.Node, place: int) -> str:
+    """Return the error of a task that waits for the node with its data."""
+    start = f"{WAITS_FOR}its {home.text} on {api.node_name(node)}"
+    if unready := describe_unready(node):
+        return f"{start}, which is {unready}"
+    reasons = refusal_texts(group, view.table, view.refusals(group), place)
+    return f"{start}, which refuses it ({'; '.join(reasons.values())})"

@@ -1,0 +1,112 @@
+"""Replicas with local data, beside gangs, affinity terms, priorities and global services."""
+
+import pytest
+
+VOLUME = "--mount source=rows,target=/data"
+OWN_VOLUME = "--mount source=r{{.Task.Slot}},target=/data"
+GANG = "--label swarmlab.gang=shop"
+with_and_without_gang = pytest.mark.parametrize("gang", ["", GANG])
+
+
+def find_nodes(cluster, name="db"):
+    return {task.slot: task.node_id for task in cluster.tasks(name)}
+
+
+@pytest.mark.parametrize("flags", [VOLUME, f"{OWN_VOLUME} --replicas-max-per-node 1"])
+@pytest.mark.parametrize(
+    ("obstacle", "remedy", "waits"),
+    [
+        ("node update --availability pause w3", "node update --availability active w3", 1),
+        ("node update --label-rm web w1", "node update --label-add web=yes w1", 0),
+    ],
+)
+def test_a_gang_returns_to_its_data_whole_or_not_at_all(swarm, flags, obstacle, remedy, waits):
+    cluster = swarm("--plugin gang --strategy binpack")
+    cluster.type(
+        "node update --label-add web=yes w1",
+        f"service create --name db --replicas 3 {flags} {GANG} postgres",
+        f"service create --name web --constraint node.labels.web==yes {GANG} nginx",
+    )
+    homes = find_nodes(cluster)
+    cluster.type("service scale db=0 web=0", obstacle, "service scale db=3 web=1")
+    assert (cluster.running("db"), cluster.running("web")) == ({}, {})
+    assert sum("it waits for its volume" in reason for reason in cluster.pending("db")) == waits
+    assert sum("gang shop" in reason for reason in cluster.pending("db")) == 3 - waits
+    cluster.type(remedy)
+    assert (find_nodes(cluster), cluster.running("web")) == (homes, {"w1": 1})
+
+
+def test_room_is_kept_for_a_member_that_waits_for_its_gang(swarm):
+    cluster = swarm("--plugin gang", workers=2)
+    cluster.type(f"service create --name db --replicas 2 {OWN_VOLUME} {GANG} --reserve-cpu 2 postgres")
+    cluster.type("service scale db=0", "node update --availability pause w2", "service scale db=2")
+    cluster.type("service create --name web --reserve-cpu 3 nginx", "node update --availability active w2")
+    assert (cluster.running("db"), cluster.running("web")) == ({"w1": 1, "w2": 1}, {})
+
+
+def test_of_two_members_on_a_full_node_one_names_its_volume(swarm):
+    cluster = swarm("--plugin gang", workers=1)
+    cluster.type(f"service create --name db --replicas 2 {OWN_VOLUME} {GANG} --reserve-cpu 2 postgres")
+    cluster.type("service scale db=0", "service create --name web --reserve-cpu 1 nginx", "service scale db=2")
+    assert sorted(reason.startswith("it waits for its volume") for reason in cluster.pending("db")) == [False, True]
+
+
+@pytest.mark.parametrize("before", [0, 3])
+def test_a_gang_with_more_replicas_than_nodes_shares_few_volumes(swarm, before):
+    cluster = swarm("--plugin gang --strategy binpack")
+    cluster.type(f"service create --name db --replicas {before} {VOLUME} {GANG} postgres")
+    cluster.type("service scale db=0", "service scale db=4")
+    assert sorted(cluster.running("db").values()) == [1, 1, 2]
+
+
+@with_and_without_gang
+def test_a_replica_that_needs_a_partner_stays_at_its_data(swarm, gang):
+    cluster = swarm("--plugin gang")
+    cluster.type(f"service create --name app {gang} nginx")
+    cluster.type(f"service create --name db {VOLUME} {gang} --label swarmlab.affinity.app=service==app postgres")
+    [home] = cluster.running("db")
+    others = f"service create --name others --replicas 2 --constraint node.hostname=={home} nginx"
+    cluster.type("service scale db=0 app=0", others, "service scale db=1 app=1")
+    assert cluster.running("db") == cluster.running("app") == {home: 1}
+    cluster.type(f"node drain {home}")
+    assert cluster.pending("db") == [f"it waits for its volume rows on {home}, which is drained"]
+
+
+def test_a_replica_that_waits_is_no_partner(swarm):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type("service create --name web --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("service create --name app --label swarmlab.affinity.db=service==db nginx")
+    assert cluster.running("app") == {}
+
+
+@with_and_without_gang
+@pytest.mark.parametrize("event", ["drain", "reboot"])
+@pytest.mark.parametrize(
+    "rival",
+    [
+        "--mode global --reserve-cpu 2",
+        "--mode global --label swarmlab.affinity.db=service!=db",
+        "--reserve-cpu 2 --label swarmlab.priority=9",
+    ],
+)
+def test_a_pending_task_does_not_take_the_place_of_a_replica(swarm, gang, event, rival):
+    cluster = swarm("--plugin gang", workers=1)
+    cluster.type(f"service create --name db {VOLUME} {gang} --reserve-cpu 3 postgres")
+    cluster.type(f"service create --name rival {rival} nginx")
+    if event == "drain":
+        cluster.type("node drain w1", "node update --availability active w1")
+    else:
+        cluster.in_server(lambda: cluster.cluster.kill_worker("w1"))
+        cluster.pass_time("1m")
+        cluster.in_server(lambda: cluster.cluster.start_worker("w1"))
+    cluster.pass_time("1m")
+    assert (cluster.running("db"), cluster.running("rival")) == ({"w1": 1}, {})
+
+
+def test_a_global_task_is_updated_on_a_node_whose_room_is_held(swarm):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type("service create --name agent --mode global --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("service update --image better agent")
+    assert [task.spec.container.image for task in cluster.tasks("agent")] == ["better"]
