@@ -140,8 +140,8 @@ def a_reader_learns_what_binpack_would_have_done(plane: KubernetesPlane) -> None
             assert len(rows) == nodes, rows
             assert not [row for row in rows if row["node"] in ("gpu", "(pending)")], rows
         verdict = run_command(f"ab --workload {file} --baseline kube --candidate binpack --seeds 3".split())
-        assert verdict.out.startswith("binpack is as good as kube"), verdict
-        assert verdict.lines[-1].startswith("verdict: "), verdict
+        assert verdict.out.startswith("binpack is better than kube"), verdict
+        assert "verdict: better (better: packing, nodes_used)" in verdict.lines, verdict
         print(verdict.lines[0])
 
 
