@@ -63,12 +63,20 @@ def settings(spec: api.ClusterSpec, options: argparse.Namespace) -> api.ClusterS
 
 async def update(options: argparse.Namespace) -> None:
     """Change the settings of the swarm."""
+    names = (
+        "autolock",
+        "cert_expiry",
+        "dispatcher_heartbeat",
+        "task_history_limit",
+        "snapshot_interval",
+        "max_snapshots",
+    )
+    if all(getattr(options, name) is None for name in names):
+        *flags, last = (f"--{name.replace('_', '-')}" for name in names)
+        raise UsageError(f"nothing to change; add {', '.join(flags)} or {last}", "swarmlab swarm update")
     async with connect(options) as client:
         cluster = await get_cluster(client)
         spec = settings(cluster.spec, options)
-        if spec == cluster.spec:
-            wanted = "--autolock, --cert-expiry, --dispatcher-heartbeat, --task-history-limit, --snapshot-interval"
-            raise UsageError(f"nothing to change; add {wanted} or --max-snapshots", "swarmlab swarm update")
         await update_spec(client, cluster, spec)
         print("Swarm updated.")
         locks = spec.encryption_config.auto_lock_managers
