@@ -110,3 +110,55 @@ def test_a_global_task_is_updated_on_a_node_whose_room_is_held(swarm):
     cluster.type("service create --name agent --mode global --reserve-cpu 2 nginx", "service scale db=1")
     cluster.type("service update --image better agent")
     assert [task.spec.container.image for task in cluster.tasks("agent")] == ["better"]
+
+
+def test_a_global_task_starts_beside_a_replica_that_would_not_fit_without_it(swarm):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type("service create --name web --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("service create --name agent --mode global --reserve-cpu 0.1 nginx")
+    assert cluster.running("agent") == {"w1": 1}
+
+
+def test_a_drain_sends_no_task_into_held_room(swarm):
+    cluster = swarm(workers=2)
+    cluster.type("node update --availability pause w2")
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type("service create --name big --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("node update --availability active w2", "service create --name web --reserve-cpu 2 nginx")
+    cluster.type("node drain w2", "service rm big")
+    assert (cluster.running("db"), cluster.running("web")) == ({"w1": 1}, {})
+
+
+@pytest.mark.parametrize("history", [0, 5])
+def test_the_replica_that_ran_last_gets_its_place_back(swarm, history):
+    cluster = swarm(workers=1)
+    cluster.type(f"swarm update --task-history-limit {history}")
+    cluster.type(f"service create --name old {OWN_VOLUME} --reserve-cpu 2 postgres", "service scale old=0")
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale old=1")
+    cluster.type("node drain w1", "node update --availability active w1")
+    assert (cluster.running("db"), cluster.running("old")) == ({"w1": 1}, {})
+
+
+def test_a_gang_that_runs_goes_on_without_a_member_that_waits(swarm):
+    cluster = swarm("--plugin gang")
+    cluster.type(f"service create --name db --replicas 3 {VOLUME} {GANG} postgres")
+    cluster.type("node drain w1", "node drain w2", "node update --availability active w2")
+    assert cluster.running("db") == {"w2": 1, "w3": 1}
+
+
+def test_a_rollback_ends_although_a_replica_waits(swarm):
+    cluster = swarm()
+    cluster.model("db", "misspelt", prepare_fails=1)
+    cluster.type(f"service create --name db --replicas 3 {VOLUME} --update-failure-action rollback postgres")
+    cluster.type("node drain w1", "service update --image misspelt db")
+    cluster.pass_time("1m")
+    assert cluster.service("db").update_status.message == "rollback completed"
+
+
+def test_a_stack_returns_to_its_data_before_it_fills_the_nodes(swarm, tmp_path):
+    cluster, file = swarm(), tmp_path / "stack.yml"
+    file.write_text("{services: {app: {image: nginx}, db: {image: postgres, volumes: ['rows:/d']}}, volumes: {rows: }}")
+    first = cluster.type(f"stack deploy -c {file} shop")
+    second = cluster.type("stack rm shop", f"stack deploy -c {file} shop")
+    assert [text.index("shop_db") < text.index("shop_app") for text in (first, second)] == [False, True]

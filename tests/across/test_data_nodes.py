@@ -274,13 +274,18 @@ def test_a_job_with_the_volume_of_a_service_gets_a_warning(crowded):
     assert "db has the volume rows on w1, and backup gets an empty one" in result.err
 
 
-def test_starting_first_without_room_for_both_survives_a_misspelt_tag(crowded):
-    cluster = crowded(f"{VOLUME} --reserve-cpu 3 --update-order start-first")
+@pytest.mark.parametrize("flags", ["--reserve-cpu 3", "--reserve-cpu 1.2 --replicas 2 --update-parallelism 2"])
+def test_starting_first_without_room_for_both_survives_a_misspelt_tag(crowded, flags):
+    cluster = crowded(f"{VOLUME} {flags} --update-order start-first")
     before = cluster.tasks("db")
     cluster.model("db", "misspelt", prepare_fails=1)
     cluster.type("service update --image misspelt db")
     cluster.pass_time("1m")
     assert cluster.tasks("db") == before
+    cluster.type("service update --image better db")
+    cluster.pass_time("1m")
+    assert [task.spec.container.image for task in cluster.tasks("db")] == ["better"] * len(before)
+    assert cluster.service("db").update_status.message == "update completed"
 
 
 def test_no_other_task_takes_the_place_while_the_old_one_stops(crowded):

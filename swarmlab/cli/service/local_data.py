@@ -51,6 +51,14 @@ def list_bound_replicas(services: Iterable[api.Service], resources: Sequence[api
             yield BoundReplica(service, record, home)
 
 
+async def find_returning(client: Client, specs: Sequence[api.ServiceSpec]) -> set[str]:
+    """Return the names of the new services whose replicas have data on a node."""
+    if not any(map(find_binding_data, specs)):
+        return set()
+    services = [api.Service(spec=spec) for spec in specs]
+    return {api.name_of(each.service) for each in list_bound_replicas(services, await client.list_resources())}
+
+
 async def _list_on_node(client: Client, node: api.Node) -> list[BoundReplica]:
     resources = await client.list_resources()
     if not any(each.kind == DATA_KIND for each in resources):

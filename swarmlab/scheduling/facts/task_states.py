@@ -117,13 +117,3 @@ def reservations(spec: api.TaskSpec) -> api.Resources:
     """Return the reservations of one task; empty if there are none."""
     resources = spec.resources
     return (resources.reservations if resources is not None else None) or _NO_RESOURCES
-
-
-def has_room(view: Snapshot, node: api.Node, spec: api.TaskSpec, freed: SlotKey | None = None) -> bool:
-    """Return whether the node has the CPUs and the memory for a task, beside its tasks that are not in `freed`."""
-    wanted, total = reservations(spec), (node.description.resources if node.description else None) or _NO_RESOURCES
-    tasks = (task for task in view.tasks_on(node.id) if is_live(task) and may_be_running(view, task))
-    taken = [reservations(task.spec) for task in tasks if SlotKey(task.service_id, task.slot) != freed]
-    cpus, memory = sum(each.nano_cpus for each in taken), sum(each.memory_bytes for each in taken)
-    lacks_cpus = wanted.nano_cpus > max(total.nano_cpus - cpus, 0)
-    return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)

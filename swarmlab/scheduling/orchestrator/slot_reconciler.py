@@ -23,6 +23,7 @@ from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
+from swarmlab.scheduling.facts.data_nodes import waits_for_data
 from swarmlab.scheduling.facts.job_labels import successor_labels
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
@@ -154,6 +155,13 @@ def reconcile_slot(
         is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
         is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
         if is_needed and is_sound and context.can_hand_over(old):
+            if not is_stop_first(new) and waits_for_data(new) and _is_on_open_node(context.view, old):
+                # The node of its data has no port or no room for both tasks.
+                stopped, task = (
+                    with_desired_state(new, api.TaskState.REMOVE),
+                    context.new_successor(ids, key, old, needs_place=True),
+                )
+                return SlotChanges((api.Update(stopped), api.Create(task)), doubled=True)
             return _hand_over(new, old, slot, context)
     elif len(live := [task for task in slot if is_live(task)]) == 1 and replaceable:
         old = live[0]
@@ -161,6 +169,11 @@ def reconcile_slot(
             new = context.new_successor(ids, key, old)
             return SlotChanges((api.Create(new),), (_restart_record(key, old, new, context.view),), doubled=True)
     return _SlotAnalysis(key, slot, context).result(ids, replaceable=replaceable)
+
+
+def _is_on_open_node(view: Snapshot, task: api.Task) -> bool:
+    node = view.node(task.node_id)
+    return node is not None and api.node_takes_tasks(node)
 
 
 class _SlotAnalysis:

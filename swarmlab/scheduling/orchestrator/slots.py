@@ -21,9 +21,7 @@ from swarmlab.scheduling.facts.task_states import (
     age_key,
     created_at,
     ended_at,
-    has_room,
     has_stopped,
-    host_ports,
     is_live,
     newest_task,
     node_is_lost,
@@ -328,18 +326,16 @@ class ServiceContext:
             annotations=api.Annotations(labels=labels) if labels else self._pattern.annotations,
         )
 
-    def new_successor(self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False) -> api.Task:
-        """Return a task that is prepared while the old one runs. A restart has to wait for its delay."""
-        if self.start_first and not self.data.is_misplaced(old) and not self._needs_place_of(old):
+    def new_successor(
+        self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False, needs_place: bool = False
+    ) -> api.Task:
+        """Return a task that is prepared while the old one runs. A restart has to wait for its delay.
+
+        `needs_place`: it has no room beside the old task, and so is stop-first.
+        """
+        if self.start_first and not (needs_place or self.data.is_misplaced(old)):
             return self.new_task(ids, key, api.TaskState.READY if is_restart else None, {REPLACES: old.id})
         return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})
-
-    def _needs_place_of(self, old: api.Task) -> bool:
-        """Return whether a successor has its data on the node of the task, and needs the ports or the room of that."""
-        node = self.view.node(old.node_id) if self.data.sources and not must_leave_node(self.view, old) else None
-        return node is not None and (
-            bool(host_ports(old.endpoint)) or not has_room(self.view, node, self.service.spec.task)
-        )
 
     def is_dirty(self, task: api.Task) -> bool:
         """Return whether the task differs from the spec of the service.

@@ -63,6 +63,8 @@ class Rollout:
         self._unplaced: list[SlotKey] = []
         #: New tasks that wait for a node, and have taken no running task away.
         self._parked: set[api.TaskId] = set()
+        #: A task of the requested spec ran at the last `sync`, as one that a rollback need not replace.
+        self._has_clean_task = False
         #: {slot under way: its new task}
         self._active: dict[SlotKey, api.TaskId] = {}
         #: {finished slot that still counts against the parallelism: until when}
@@ -112,6 +114,8 @@ class Rollout:
         self._waiting = dict.fromkeys(sorted(dirty))
         if self._passes_waiting:
             self._unplaced = [key for key in self._waiting if _is_unplaced(kept[key])]
+            running = (task for slot in kept.values() for task in slot if task.status.state is api.TaskState.RUNNING)
+            self._has_clean_task = any(is_live(task) and not context.is_dirty(task) for task in running)
         staying = set(kept)
         self._active = {key: task for key, task in self._active.items() if key in staying and key not in self._waiting}
         self._slots = (self._slots & staying) | self._waiting.keys()
@@ -295,10 +299,10 @@ class Rollout:
     def is_finished(self, now: api.Instant) -> bool:
         """Return whether all slots are done and the monitor time of the last one is over.
 
-        Replicas that wait for a node do not count, unless no new task has started at all.
+        Replicas that wait for a node do not count, unless no task of the requested spec has started at all.
         """
         if self._last_done is None:
-            return not self.is_active and not self._parked
+            return not self.is_active and (self._has_clean_task or not self._parked)
         return not self.is_active and now >= self._last_done + self._monitor
 
     def _decisive_failure(self) -> str | None:

@@ -1,7 +1,8 @@
 """Returns tasks to the nodes with their local data, or lets them wait for these nodes."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import filterfalse
 from typing import NamedTuple
 
 import numpy as np
@@ -17,7 +18,8 @@ from swarmlab.scheduling.facts.data_nodes import (
     describe_unready,
     find_longest_wait,
 )
-from swarmlab.scheduling.facts.task_states import created_at
+from swarmlab.scheduling.facts.job_labels import priority_of
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
 from swarmlab.scheduling.scheduler.filters import refusal_reason, refusal_texts
@@ -30,6 +32,15 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 RETURN_GROUP = f"{DATA}:"
 
 
+class HeldRoom(NamedTuple):
+    """The CPUs and the memory of a task that waits, on the node with its data."""
+
+    group: Group
+    place: int
+    #: The node takes the task once its stopping tasks have ended.
+    is_due: bool
+
+
 class JointReturn(NamedTuple):
     """A task whose node has room, and that can start only with its gang or its partners."""
 
@@ -40,7 +51,7 @@ class JointReturn(NamedTuple):
     #: Its error if it gets no node; empty: that of its gang.
     error: str
     #: Stands for it on its node until it is planned.
-    room: tuple[Group, int]
+    room: HeldRoom
 
 
 class DataReturns:
@@ -57,19 +68,26 @@ class DataReturns:
         self.joint: dict[api.TaskId, JointReturn] = {}
         self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
         self._pending_tasks, self._predecessors = pending_tasks, predecessors
-        self._held_room: list[tuple[Group, int]] = []
+        self._held_room: list[HeldRoom] = []
 
     def decide(self, tasks: Sequence[tuple[TaskBatch, DataHome]], whole: Collection[api.TaskId]) -> set[api.TaskId]:
         """Decide about batches of one task each. Return the tasks that are not free to take any node.
 
         `whole`: the tasks that must be planned with their gangs.
         """
+        tasks = sorted(tasks, key=lambda pair: self._find_claim(pair[0].tasks[0], pair[1]), reverse=True)
         bound = {one.names[0] for one, home in tasks if self._return(one, home, is_joint=one.names[0] in whole)}
         # Only now, since no room is held against a task whose data is on that node, too.
-        self._changes.count_on_nodes(self._held_room, 1)
+        self._count(self._held_room, 1)
         if self.displaced or self.joint:
             self._changes.subscribe(self._on_assigned)
         return bound
+
+    def _find_claim(self, task: api.Task, home: DataHome) -> tuple[int, ...]:
+        """Return a key that is largest for the replica that was on its node last. It gets back its place there."""
+        slot = tasks_at(self._snapshot, SlotKey(task.service_id, task.slot))
+        last = max((each.meta.updated_at or 0 for each in slot if each.node_id == home.node), default=0)
+        return priority_of(task.service_annotations.labels), last, created_at(task)
 
     def _return(self, one: TaskBatch, home: DataHome, *, is_joint: bool) -> bool:
         """Place a task on the node with its data, or let it wait for that. Return False if it may take another node."""
@@ -100,15 +118,16 @@ class DataReturns:
         is_successor = task.id in self._predecessors
         if all(each.kind == "partner" for each in refusals) and (is_joint or not is_successor):
             others = read_only(np.arange(len(changes.view.nodes)) != place)
-            closed, room = Refusals(others, f"without its {home.text}", plugin=DATA), self._to_room(group, place)
+            closed = Refusals(others, f"without its {home.text}", plugin=DATA)
+            room = self._to_room(group, place, is_due=True)
             self.joint[task.id] = JointReturn(replace(one, id=f"{group.id}/joint"), group, closed, error, room)
-            changes.count_on_nodes([room], 1)
+            self._count([room], 1)
             return True
         self.leave_waiting(group, task, error)
         if is_successor:
             self._predecessors.note_blocked(task, group, place)
         elif _may_hold_room(changes.view, group, place):
-            self._held_room.append(self._to_room(group, place))
+            self._held_room.append(self._to_room(group, place, is_due=_will_take(changes.view, group, node, place)))
         return True
 
     def _is_sent(self, task: api.Task, home: DataHome) -> bool:
@@ -116,7 +135,7 @@ class DataReturns:
         old = self._snapshot.task(predecessor_of(task)) if task.id in self._predecessors else None
         return old is not None and old.node_id != home.node
 
-    def _to_room(self, group: Group, place: int) -> tuple[Group, int]:
+    def _to_room(self, group: Group, place: int, *, is_due: bool) -> HeldRoom:
         """Return the CPUs and the memory of a task. They count as a task of its service only to keep its rivals away.
 
         Otherwise its followers would start without it.
@@ -125,7 +144,11 @@ class DataReturns:
         amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
         has_rivals = any(each.term.avoid for each in view.binding_terms(group))
         service = group.service if has_rivals else api.ServiceId("")
-        return view.register_group(replace(group, id=f"held:{group.id}", service=service, reservation=amounts)), place
+        held = view.register_group(replace(group, id=f"held:{group.id}", service=service, reservation=amounts))
+        return HeldRoom(held, place, is_due)
+
+    def _count(self, rooms: Iterable[HeldRoom], count: int) -> None:
+        self._changes.count_on_nodes([(each.group, each.place) for each in rooms], count)
 
     def leave_waiting(self, group: Group, task: api.Task, error: str) -> None:
         """Leave the task pending because of local data."""
@@ -133,20 +156,31 @@ class DataReturns:
         self._changes.leave_pending(group, (task,), (error,), (api.Shortage(DATA, error, 0),), None)
 
     @contextmanager
-    def without_held_room(self) -> Iterator[None]:
-        """Make the decisions of the context without the held room, for tasks that have a place on the node already."""
-        self._changes.count_on_nodes(self._held_room, -1)
+    def without_held_room(self, is_free: Callable[[HeldRoom], bool]) -> Iterator[None]:
+        """Make the decisions of the context without this part of the held room."""
+        before = self._held_room
+        free, self._held_room = [*filter(is_free, before)], [*filterfalse(is_free, before)]
+        self._count(free, -1)
         yield
-        self._changes.count_on_nodes(self._held_room, 1)
+        self._count(free, 1)
+        self._held_room = before
+
+    @contextmanager
+    def in_place_of(self, tasks: Sequence[api.Task]) -> Iterator[None]:
+        """As `Predecessors.in_place_of`. No room is held against a successor on the node of its predecessor."""
+        old = (self._snapshot.task(predecessor_of(task)) for task in tasks if task.id in self._predecessors)
+        places = {self._changes.view.nodes.index(task.node_id) for task in old if task is not None}
+        with self.without_held_room(lambda room: room.place in places), self._predecessors.in_place_of(tasks):
+            yield
 
     @contextmanager
     def planning_joint(self) -> Iterator[None]:
         """Let each joint task get its node, and no other, in the context. The room of the rest is held afterwards."""
         joint = self.joint.values()
-        self._changes.count_on_nodes([each.room for each in joint], -1)
+        self._count((each.room for each in joint), -1)
         with self._changes.refusing([], {each.batch.id: [each.refusals] for each in joint}):
             yield
-        self._changes.count_on_nodes([each.room for each in joint], 1)
+        self._count((each.room for each in joint), 1)
 
     def _on_assigned(self, group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:
         for task, node in zip(tasks, nodes, strict=True):

@@ -9,6 +9,7 @@ from swarmlab import api
 from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
 from swarmlab.plugin.hosting.round_pause import RoundPause
+from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Name of the shortage that explains why a gang or a job waits.
@@ -127,18 +128,28 @@ def _empty_plans(groups: Iterable[Group], waiting: Mapping[str, api.Shortage], h
 
 
 def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host: Host) -> dict[str, str]:
-    """Return {gang: how many of its tasks exist} for the gangs with missing tasks."""
+    """Return {gang: why some of its tasks are missing}. One that runs goes on without those that wait for data."""
     if not gangs:
         return {}
-    missing: dict[str, int] = {}
+    missing, active, bound = Counter[str](), Counter[str](), Counter[str]()
     for service in view.services.values():
         name = host.gang(view.group_of(service.id)) if service.mode == "replicated" else ""
         if name in gangs:
-            active = int(view.nodes.tasks_of(service.id).sum())
-            missing[name] = missing.get(name, 0) + max(0, service.replicas - active)
+            count = int(view.nodes.tasks_of(service.id).sum())
+            active[name] += count
+            missing[name] += max(0, service.replicas - count)
+            offered = sum(group.count for group in gangs[name] if group.service == service.id)
+            bound[name] += max(0, _count_pending_with_mounts(view, service.id) - offered)
     found = {}
     for name, groups in gangs.items():
         there = sum(group.count for group in groups)
-        if there < missing.get(name, 0):
-            found[name] = f"{there} of {missing[name]} tasks have come"
+        if there + bound[name] < missing[name]:
+            found[name] = f"{there + bound[name]} of {missing[name]} tasks have come"
+        elif there < missing[name] and not active[name]:
+            found[name] = f"local data holds back {missing[name] - there} of {missing[name]} tasks"
     return found
+
+
+def _count_pending_with_mounts(view: SchedulerView, service: api.ServiceId) -> int:
+    tasks = (task for task in view.snapshot.tasks_of(service) if task.status.state is api.TaskState.PENDING)
+    return sum(is_live(task) for task in tasks if task.spec.container is not None and task.spec.container.mounts)

@@ -4,8 +4,7 @@ The place of such a task belongs to its slot. So it counts for all other tasks u
 successor is placed on a branch without its own predecessor.
 
 A stop-first successor may use the CPUs, the memory and the ports of its predecessor. That is not enough if it needs its
-devices, or if two services exchange their places. Then the predecessor stops before the successor is prepared. So does
-that of a start-first task, if the node with its data has no room for both.
+devices, or if two services exchange their places. Then the predecessor stops before the successor is prepared.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -79,8 +78,8 @@ class Predecessors:
 
     def note_blocked(self, task: api.Task, group: Group, place: int | None) -> None:
         """Note that no node takes the task while its predecessor runs. `place`: the only one that it may get."""
-        old = self._snapshot.task(predecessor_of(task))
-        if old is not None and task.id in self._leaving:
+        old = self._snapshot.task(predecessor_of(task)) if task.id in self._leaving and is_stop_first(task) else None
+        if old is not None:
             self._blocked.append(_BlockedSuccessor(old, group, place))
 
     def _find_leaving(self) -> Iterator[tuple[api.TaskId, tuple[Group, int]]]:

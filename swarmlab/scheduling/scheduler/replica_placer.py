@@ -14,7 +14,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     name_on_node,
 )
 from swarmlab.scheduling.facts.replica_data import ServiceData
-from swarmlab.scheduling.moves import is_stop_first, predecessor_of
+from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, to_group
 from swarmlab.scheduling.scheduler.data_returns import DataReturns, list_stopping
 from swarmlab.scheduling.scheduler.group_placer import GroupPlacer, UnplacedTasks
@@ -89,18 +89,17 @@ class ReplicaPlacer:
 
         Return the other `batches`, and the tasks that need a reason yet.
         """
-        is_joint = self._gangs or self._returns.joint
-        if not (self._successors or is_joint):
+        for one in self._successors:
+            self._place_successor(one)
+        if not (self._gangs or self._returns.joint):
             return batches, []
-        with self._returns.without_held_room():
-            for one in self._successors:
-                self._place_successor(one)
-            return self._place_joint(batches) if is_joint else (batches, [])
+        with self._returns.without_held_room(lambda _: True):
+            return self._place_joint(batches)
 
     def _place_successor(self, one: TaskBatch) -> None:
-        with self._predecessors.in_place_of(one.tasks):
+        with self._returns.in_place_of(one.tasks):
             for unplaced in self.place_apart([one]):
-                if is_stop_first(one.tasks[0]) and not self._changes.view.capacity(unplaced.group).any():
+                if not self._changes.view.capacity(unplaced.group).any():
                     self._predecessors.note_blocked(one.tasks[0], unplaced.group, None)
                 self._groups.give_reason(unplaced)
 

@@ -13,7 +13,6 @@ after all groups were placed, so that the reason is still true.
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import nullcontext
 
 import numpy as np
 from msgspec.structs import replace
@@ -21,7 +20,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.plugin import Group, Host, Placement
-from swarmlab.scheduling.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO, is_stop_first
+from swarmlab.scheduling.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
@@ -78,10 +77,10 @@ class SchedulingRound:
         replicas = ReplicaPlacer(self.changes, self._host, groups, predecessors, returns)
 
         def confirm(batches: Iterable[TaskBatch]) -> None:
+            # A global task has no other node, so room that may never be enough is not held against it.
             for batch in batches:
-                replaces = bool(predecessors) and any(name in predecessors for name in batch.names)
-                room = returns.without_held_room() if replaces else nullcontext()
-                with room, predecessors.in_place_of(batch.tasks if predecessors else ()):
+                tasks = batch.tasks if predecessors else ()
+                with returns.without_held_room(lambda room: not room.is_due), returns.in_place_of(tasks):
                     if (group := groups.to_group(batch)) is not None:
                         self._confirm(group, batch, pending_tasks, predecessors)
 
@@ -155,7 +154,7 @@ class SchedulingRound:
             self.changes.assign(group, placement, confirmed, np.array(places, np.int64), self.changes.confirmed, None)
             self.changes.add_record("confirmed", group, None, placement, len(refused))
         if refused:
-            for task, place in (each for each in refused if is_stop_first(each[0])):
+            for task, place in refused:
                 predecessors.note_blocked(task, group, place)
             found = self.changes.view.refusals(group)
             reasons = {place: refusal_reason(found, place) for _, place in refused}

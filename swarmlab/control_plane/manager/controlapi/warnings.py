@@ -42,7 +42,7 @@ from swarmlab.scheduling.facts.data_nodes import (
 )
 from swarmlab.scheduling.facts.mounts import find_engine_socket
 from swarmlab.scheduling.facts.replica_data import ServiceData
-from swarmlab.scheduling.facts.task_states import SlotKey, has_room, is_live
+from swarmlab.scheduling.facts.task_states import is_live, may_be_running, reservations
 from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.settings import SERVICE_SETTINGS
 
@@ -147,7 +147,7 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
         why = f"is {unready}"
     elif not bound.meets_constraints(node):
         why = "does not meet the constraints"
-    elif not has_room(view, node, spec.task, SlotKey(service.id, slot)):
+    elif not _has_room(view, node, (service.id, slot), reservations(spec.task)):
         why = "has too little room"
     else:
         return ""
@@ -155,6 +155,16 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
         f"a new task of {name}.{slot} waits for its {home.text} on {api.node_name(node)}, which {why}; "
         f"'swarmlab service update --data-node {slot}=NODE {name}' names another node"
     )
+
+
+def _has_room(view: Snapshot, node: api.Node, slot: tuple[api.ServiceId, int], wanted: api.Resources) -> bool:
+    """Return whether the node has the CPUs and the memory, beside the tasks of other slots."""
+    total = (node.description.resources if node.description is not None else None) or api.Resources()
+    tasks = (task for task in view.tasks_on(node.id) if is_live(task) and may_be_running(view, task))
+    taken = [reservations(task.spec) for task in tasks if (task.service_id, task.slot) != slot]
+    cpus, memory = sum(each.nano_cpus for each in taken), sum(each.memory_bytes for each in taken)
+    lacks_cpus = wanted.nano_cpus > max(total.nano_cpus - cpus, 0)
+    return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
