@@ -11,13 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.plugin import Group, Host, Placement, Refusals, Reservation, read_only
-from swarmlab.scheduling.facts.data_nodes import (
-    DATA,
-    WAITS_FOR,
-    DataHome,
-    describe_unready,
-    find_longest_wait,
-)
+from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR, DataHome, describe_unready, find_longest_wait
 from swarmlab.scheduling.facts.job_labels import priority_of
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
@@ -196,12 +190,14 @@ def list_stopping(tasks: Sequence[api.Task]) -> list[api.TaskId]:
 
 
 def _will_take(view: SchedulerView, group: Group, node: api.Node, place: int) -> bool:
-    """Return whether the node takes the group once its stopping tasks have ended, or it is connected again."""
+    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
     stopping = list_stopping(view.snapshot.tasks_on(node.id))
-    # Such a task holds its resources and ports, but no longer counts. So its removal is only about those.
-    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
     is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
     may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
+    if not (stopping or may_be_ready):
+        return False
+    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
+    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
     passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
     return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])
 

@@ -7,12 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Host, Refusals, read_only
-from swarmlab.scheduling.facts.data_nodes import (
-    DATA,
-    WAITS_FOR_ROOM,
-    DataHome,
-    name_on_node,
-)
+from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR_ROOM, DataHome, name_on_node
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, to_group
