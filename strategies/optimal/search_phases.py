@@ -84,6 +84,9 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
         yield from search.descend()
     search.return_to_best()
     tried, failures = (fees == 0) | state.floor.any(axis=1), 0
+    # Few tasks have few arrangements. Without this limit, a node that cannot be emptied would use up any budget.
+    tasks = int(state.wanted.sum())
+    most_idle = 6 * tasks * (tasks + 10)
     while (
         search.steps > 0
         and failures < FAILURES + len(fees) // 20 * bool(state.rules)
@@ -93,7 +96,7 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
         node = int(nodes[np.lexsort((state.sizes[nodes], loads / fees[nodes]))[0]])
         search.open[:] = usable & ((state.sizes > 1) | (fees == 0))
         # The more nodes there are, the less one of them is worth.
-        tried[node], patience = True, search.steps / max(6, len(fees) / 30)
+        tried[node], patience = True, min(search.steps / max(6, len(fees) / 30), most_idle)
         failures = 0 if (yield from search.close(node, patience)) and search.keep() else failures + 1
         search.return_to_best()
 
