@@ -157,10 +157,8 @@ def reconcile_slot(
         if is_needed and is_sound and context.can_hand_over(old):
             if not is_stop_first(new) and waits_for_data(new) and _is_on_open_node(context.view, old):
                 # The node of its data has no port or no room for both tasks.
-                stopped, task = (
-                    with_desired_state(new, api.TaskState.REMOVE),
-                    context.new_successor(ids, key, old, needs_place=True),
-                )
+                stopped = with_desired_state(new, api.TaskState.REMOVE)
+                task = context.new_successor(ids, key, old, needs_place=True)
                 return SlotChanges((api.Update(stopped), api.Create(task)), doubled=True)
             return _hand_over(new, old, slot, context)
     elif len(live := [task for task in slot if is_live(task)]) == 1 and replaceable:
