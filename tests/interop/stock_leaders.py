@@ -60,6 +60,7 @@ def _check_moves(stage: Stage, leader: str, manager: str) -> None:
         stage.wait_restored("web")
         # A replica that has stopped early starts on the first worker that finds the new leader.
         most = 3 if swarmlab.events("rebalance-halted") else 2
+    stage.docker("service", "ps", "web", "--no-trunc", "--format", "{{.Name}} {{.Node}} {{.CurrentState}} {{.Error}}")
     replaced = len(before.keys() - swarm.placement("web").keys())
     steps.checked(replaced <= most, f"{replaced} of 6 tasks were replaced")
     steps.checked(stage.spec("web") == spec, "its spec is as before")

@@ -238,7 +238,7 @@ class TaskEviction(MoveAttempt):
             self.end(now)
         elif self._is_changed(reading.spec) or reading.has_owner_update:
             self.end(now, UPDATED)
-        elif any(task["ID"] != self.new and _finds_no_node(task) and task.get("Slot") != self.slot for task in live):
+        elif self._blocks_other_task(live):
             self.end(now, api.Reason("other", "another task of the service needed a node meanwhile"))
         elif new is not None and is_running(new) and new in live:
             self._both_run_since = self._both_run_since or now
@@ -259,6 +259,16 @@ class TaskEviction(MoveAttempt):
             first = min(added, key=lambda task: (not task.get("NodeID"), creation_time(task), not has_stopped(task)))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
             self.slot = first.get("Slot") or 0
+
+    def _blocks_other_task(self, live: list[Json]) -> bool:
+        """Return whether the move has to end because a task of another slot finds no node.
+
+        A new leader may begin to replace a second task, which runs on meanwhile. That ends no move whose new task has
+        a node: if the move were undone and that node changed, SwarmKit would restart the new task on the source.
+        """
+        waiting = {task.get("Slot") for task in live if not task.get("NodeID") and task["Status"].get("Err")}
+        served = {task.get("Slot") for task in live if is_running(task)} if self.target else set()
+        return bool(waiting - served - {self.slot})
 
     def _has_lost_old_task(self, reading: ServiceReading) -> bool:
         """Return whether the task that was to keep running has ended; before there is a new one, all on the source."""
@@ -301,7 +311,3 @@ class TaskRemoval(MoveAttempt):
             self.end(now)
         else:
             self._end_if_failed(new, now, waits_for_room=False)
-
-
-def _finds_no_node(task: Json) -> bool:
-    return not task.get("NodeID") and bool(task["Status"].get("Err"))

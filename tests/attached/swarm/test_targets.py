@@ -241,6 +241,21 @@ def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, 
     assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((2, 2), [])
 
 
+@pytest.mark.parametrize("seed", range(12))
+def test_a_second_move_of_a_new_leader_restarts_no_task_on_the_source(seed: int) -> None:
+    swarm, attached = _begin_move("start-first", seed)
+    swarm.images["v2"] = ImageModel(start=4)
+    _run_unattached(swarm, 1)
+    swarm.change_leader()
+    _run_unattached(swarm, 1)
+    on_source = {task["ID"] for task in swarm.read_on("a")[1]}
+    attached.run(0.1)
+    swarm.change_node("b")  # It has found the new leader.
+    attached.run(60)
+    assert {task["ID"] for task in swarm.read_on("a")[1]} == on_source
+    assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["site"] < 4)
+
+
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(("before", "after"), [(2, 3), (30, 3), (30, 30)])
 @pytest.mark.parametrize("is_killed", [False, True])
