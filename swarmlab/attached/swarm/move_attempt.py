@@ -260,6 +260,17 @@ class TaskEviction(MoveAttempt):
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
             self.slot = first.get("Slot") or 0
 
+    def list_displaced(self, reading: ServiceReading) -> set[api.TaskId]:
+        """Return the tasks of the source that a new leader has stopped in favour of a successor without a node."""
+        placement = self.written["TaskTemplate"].get("Placement")
+        if self.order != START_FIRST or reading.has_older_tasks:
+            return set()
+        unplaced = (task for task in reading.live if not task.get("NodeID"))
+        slots = {task.get("Slot") for task in unplaced if task["Spec"].get("Placement") == placement}
+        stopped = (task for task in reading.tasks if task["DesiredState"] == "shutdown" and task.get("Slot") in slots)
+        healthy = {task["ID"] for task in stopped if task["Status"]["State"] not in FAILURES}
+        return {old for old in self._leaving.values() if old in healthy}
+
     def _blocks_other_task(self, live: list[Json]) -> bool:
         """Return whether the move has to end because a task of another slot finds no node.
 

@@ -272,6 +272,8 @@ def is_cut_short(view: Snapshot, reading: ServiceReading, history: _EvictionHist
     """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
     if history is not None and history.attempt.is_cut_short(reading):
         return history.attempt.old not in history.lost_tasks
+    if history is not None and history.attempt.list_displaced(reading) - history.lost_tasks:
+        return True
     parts, placement = reading.parts, reading.placement
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or not reading.is_rollback:
         return False

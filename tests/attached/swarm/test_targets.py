@@ -256,6 +256,19 @@ def test_a_second_move_of_a_new_leader_restarts_no_task_on_the_source(seed: int)
     assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["site"] < 4)
 
 
+@pytest.mark.parametrize("seed", range(24))
+def test_two_elections_in_a_move_halt_if_they_cost_a_replica(seed: int) -> None:
+    swarm, attached = _begin_move("start-first", seed)
+    swarm.images["v2"] = ImageModel(start=30)
+    for _ in range(2):
+        _run_unattached(swarm, 1)
+        swarm.change_leader()
+        _run_unattached(swarm, 1)
+        attached.run(2)
+    attached.run(60)
+    assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["site"] < 4)
+
+
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(("before", "after"), [(2, 3), (30, 3), (30, 30)])
 @pytest.mark.parametrize("is_killed", [False, True])
