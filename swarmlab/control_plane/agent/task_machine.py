@@ -120,7 +120,7 @@ class TaskMachine:
     ) -> None:
         self.task = task
         self.status = _to_known_state(status)
-        #: True while secrets or configs of the task may still arrive: no PREPARE and START until then.
+        #: True while it waits for the first assignment after a restart: no PREPARE and START until then.
         self.held = False
         #: True while an earlier task may still write to its mounts: it stays READY until then.
         self.has_predecessor = False

@@ -61,3 +61,17 @@ def test_a_task_of_another_service_counts_only_if_it_is_removed_and_has_the_same
     worker.replace([api.AssignmentChange(assignment=api.Assignment(task=task)) for task in (old, new)], NOW)
     effects = worker.on_executed(Executed(new.id, ControllerOperation.PREPARE), NOW)
     assert any(isinstance(one, Execute) and one.operation is ControllerOperation.START for one in effects) is not waits
+
+
+@pytest.mark.parametrize("is_assigned", [True, False])
+@pytest.mark.parametrize("state", [S.READY, S.STARTING])
+def test_after_a_reboot_a_task_with_mounts_starts_only_if_it_is_still_assigned(state, is_assigned):
+    def starts(effects):
+        return any(isinstance(one, Execute) and one.operation is ControllerOperation.START for one in effects)
+
+    spec = api.TaskSpec(container=api.ContainerSpec(image="db", mounts=VOLUME))
+    task = api.Task(id="first", service_id="db", slot=1, spec=spec, desired_state=S.RUNNING)
+    worker = Worker(Reporter())
+    assert not starts(worker.restore([TaskRecord(task, api.TaskStatus(state=state))], NOW))
+    changes = [api.AssignmentChange(assignment=api.Assignment(task=task))] if is_assigned else []
+    assert starts(worker.replace(changes, NOW)) == is_assigned
