@@ -1,15 +1,23 @@
 """Replicas with local data, beside gangs, affinity terms, priorities and global services."""
 
+import json
+
 import pytest
 
 VOLUME = "--mount source=rows,target=/data"
 OWN_VOLUME = "--mount source=r{{.Task.Slot}},target=/data"
 GANG = "--label swarmlab.gang=shop"
+PORT = "--publish mode=host,published=5432,target=5432"
+UPDATE = "service update db --image better"
 with_and_without_gang = pytest.mark.parametrize("gang", ["", GANG])
 
 
 def find_nodes(cluster, name="db"):
     return {task.slot: task.node_id for task in cluster.tasks(name)}
+
+
+def list_images(cluster, name="db"):
+    return [task.spec.container.image for task in cluster.tasks(name)]
 
 
 @pytest.mark.parametrize("flags", [VOLUME, f"{OWN_VOLUME} --replicas-max-per-node 1"])
@@ -109,7 +117,7 @@ def test_a_global_task_is_updated_on_a_node_whose_room_is_held(swarm):
     cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
     cluster.type("service create --name agent --mode global --reserve-cpu 2 nginx", "service scale db=1")
     cluster.type("service update --image better agent")
-    assert [task.spec.container.image for task in cluster.tasks("agent")] == ["better"]
+    assert list_images(cluster, "agent") == ["better"]
 
 
 def test_a_global_task_starts_beside_a_replica_that_would_not_fit_without_it(swarm):
@@ -157,8 +165,82 @@ def test_a_rollback_ends_although_a_replica_waits(swarm):
 
 
 def test_a_stack_returns_to_its_data_before_it_fills_the_nodes(swarm, tmp_path):
-    cluster, file = swarm(), tmp_path / "stack.yml"
-    file.write_text("{services: {app: {image: nginx}, db: {image: postgres, volumes: ['rows:/d']}}, volumes: {rows: }}")
-    first = cluster.type(f"stack deploy -c {file} shop")
-    second = cluster.type("stack rm shop", f"stack deploy -c {file} shop")
-    assert [text.index("shop_db") < text.index("shop_app") for text in (first, second)] == [False, True]
+    cluster, file = swarm(workers=1), tmp_path / "stack.yml"
+    deploy = {"resources": {"reservations": {"cpus": "2"}}}
+    for replicas in (1, 2):
+        app = {"image": "nginx", "deploy": {**deploy, "replicas": replicas}}
+        db = {"image": "postgres", "volumes": ["rows:/d"], "deploy": deploy}
+        file.write_text(json.dumps({"services": {"app": app, "db": db}, "volumes": {"rows": {}}}))
+        cluster.type(f"stack deploy -c {file} shop")
+        assert cluster.running("shop_db") == cluster.running("shop_app") == {"w1": 1}
+        cluster.type("stack rm shop")
+
+
+def test_a_global_task_leaves_the_room_of_a_replica_that_cannot_run_beside_it(swarm):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type("service create --name web --replicas 2 --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("service create --name agent --mode global --reserve-cpu 2 nginx")
+    cluster.type("service scale web=1", "service scale web=0")
+    assert (cluster.running("db"), cluster.running("agent")) == ({"w1": 1}, {})
+
+
+@pytest.mark.parametrize("flags", [PORT, "--reserve-cpu 3"])
+def test_a_gang_is_updated_while_a_member_waits(swarm, flags):
+    cluster = swarm("--plugin gang")
+    cluster.type(f"service create --name db --replicas 3 {VOLUME} {GANG} {flags} postgres", "node drain w1")
+    cluster.type("service update --image better db")
+    cluster.pass_time("1m")
+    assert list_images(cluster) == ["better"] * 2
+
+
+def test_an_update_ends_once_a_replica_runs_that_it_has_added(swarm):
+    cluster = swarm()
+    cluster.type(f"service create --name db {OWN_VOLUME} postgres")
+    [home] = cluster.running("db")
+    cluster.type(f"node drain {home}", "service update --image better --replicas 2 db")
+    cluster.pass_time("1m")
+    assert cluster.service("db").update_status.message == "update completed"
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.parametrize("flags", [PORT, "--reserve-cpu 3"])
+def test_a_replica_that_may_fail_over_keeps_its_volume_in_an_update(swarm, flags, order):
+    cluster = swarm()
+    flags += f" --update-order {order} --label swarmlab.return-to-data=0s"
+    cluster.type(f"service create --name db {VOLUME} {flags} postgres")
+    homes = find_nodes(cluster)
+    cluster.type("service update --image better db")
+    cluster.pass_time("1m")
+    assert (find_nodes(cluster), list_images(cluster)) == (homes, ["better"])
+
+
+@pytest.mark.parametrize(
+    ("flags", "commands"),
+    [
+        ("", ["node update --availability pause w1", UPDATE, "node update --availability active w1"]),
+        ("", [f"{UPDATE} --constraint-add node.labels.disk==ssd", "node update --label-add disk=ssd w1"]),
+        ("--reserve-cpu 1.2", [UPDATE]),  # The second successor fits once the first old task has ended.
+    ],
+)
+def test_start_first_holds_if_the_node_will_have_room_for_both_tasks(swarm, flags, commands):
+    cluster, counts = swarm(workers=1), []
+    cluster.model("db", "postgres", stop="3s")
+    cluster.model("db", "better", start="5s")
+    cluster.type(f"service create --name db --replicas 2 {OWN_VOLUME} {flags} --update-order start-first postgres")
+    store = cluster.cluster.manager.store
+    cluster.in_server(lambda: store.watch(None, lambda _: counts.append(len(find_nodes(cluster)))))
+    cluster.type(*commands)
+    cluster.pass_time("1m")
+    assert (list_images(cluster), min(counts)) == (["better"] * 2, 2)
+
+
+@pytest.mark.parametrize("flags", [PORT, "--reserve-cpu 3"])
+def test_a_start_first_update_replaces_a_replica_that_is_still_starting(swarm, flags):
+    cluster = swarm(workers=1)
+    cluster.model("db", "slow", start="20s")
+    cluster.type(f"service create --detach --name db {VOLUME} {flags} --update-order start-first slow")
+    assert cluster.running("db") == {}
+    cluster.type(UPDATE)
+    cluster.pass_time("1m")
+    assert list_images(cluster) == ["better"]

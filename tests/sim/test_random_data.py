@@ -44,7 +44,7 @@ def draw_spec(name, rng, image):
     mounts = [api.Mount(type=api.MountType.VOLUME, source=volume, target="/data")] if volume else []
     port = 5432 if name == "db" and rng.random() < 0.5 else 0
     spec = a_service(name, rng.randint(1, most), cpus=cpus * rng.choice((0.5, 1)), mounts=mounts, port=port).spec
-    is_start_first = not volume and rng.random() < 0.5
+    is_start_first = rng.random() < (0.25 if volume else 0.5)
     update = api.UpdateConfig(
         parallelism=rng.randint(0, 2),
         failure_action=rng.choice(list(api.FailureAction)),
@@ -68,6 +68,8 @@ class DataSearch:
         self.cluster = SimCluster(config, load_simulation_host(rng.choice(("spread", "binpack", "rebalance"))))
         #: {(service, slot): the worker on which it has run}
         self.homes = {}
+        #: The services whose owner has allowed two tasks of a replica at once.
+        self.starts_first = set()
         self.tasks, self.stopped, self.done, self.added = {}, set(), [], 0
         self.cluster.subscribe(self._on_commit)
         for _ in range(4):
@@ -101,11 +103,12 @@ class DataSearch:
             return
         assert self.homes.get(key, worker) == worker, f"{key} has left {self.homes[key]} for {worker}: {self.done}"
         slots = [(other.service_annotations.name, other.slot) for other in others]
-        assert key not in slots, f"{key} runs twice on {worker}: {self.done}"
+        assert key not in slots or key[0] in self.starts_first, f"{key} runs twice on {worker}: {self.done}"
 
     def _on_commit(self, event):
         for task in (change.object for change in event.changes if isinstance(change.object, api.Task)):
-            node = event.view.node(task.node_id)
+            # A task that starts after the removal of its service serves nobody.
+            node = event.view.service(task.service_id) and event.view.node(task.node_id)
             if task.status.state is api.TaskState.RUNNING and node and SERVICES[task.service_annotations.name][0]:
                 self.homes.setdefault((task.service_annotations.name, task.slot), api.node_name(node))
 
@@ -123,6 +126,8 @@ class DataSearch:
 
     def deploy(self, name, image):
         spec = draw_spec(name, self.rng, image)
+        if spec.update.order is api.UpdateOrder.START_FIRST:
+            self.starts_first.add(name)
         if self.cluster.view.by_name(api.Service, name) is None:
             self.cluster.request_with_retry(lambda view, ids, now: controlapi.create_service(view, spec, ids, now))
         else:

@@ -27,6 +27,8 @@ DATA: api.PendingCode = "data"
 WAITS_FOR = "it waits for "
 #: The same if its own data is no longer awaited.
 WAITS_FOR_ROOM = f"{WAITS_FOR}a node without the "
+#: The whole error of a start-first successor that lacks only the ports or the room of its predecessor.
+WAITS_FOR_PLACE = f"{WAITS_FOR}the place of the task that it replaces"
 
 
 class DataHome(NamedTuple):

@@ -23,7 +23,7 @@ from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
-from swarmlab.scheduling.facts.data_nodes import waits_for_data
+from swarmlab.scheduling.facts.data_nodes import WAITS_FOR_PLACE
 from swarmlab.scheduling.facts.job_labels import successor_labels
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
@@ -155,8 +155,7 @@ def reconcile_slot(
         is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
         is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
         if is_needed and is_sound and context.can_hand_over(old):
-            if not is_stop_first(new) and waits_for_data(new) and _is_on_open_node(context.view, old):
-                # The node of its data has no port or no room for both tasks.
+            if waits_for_room(new) and new.status.err == WAITS_FOR_PLACE:
                 stopped = with_desired_state(new, api.TaskState.REMOVE)
                 task = context.new_successor(ids, key, old, needs_place=True)
                 return SlotChanges((api.Update(stopped), api.Create(task)), doubled=True)
@@ -167,11 +166,6 @@ def reconcile_slot(
             new = context.new_successor(ids, key, old)
             return SlotChanges((api.Create(new),), (_restart_record(key, old, new, context.view),), doubled=True)
     return _SlotAnalysis(key, slot, context).result(ids, replaceable=replaceable)
-
-
-def _is_on_open_node(view: Snapshot, task: api.Task) -> bool:
-    node = view.node(task.node_id)
-    return node is not None and api.node_takes_tasks(node)
 
 
 class _SlotAnalysis:
@@ -306,7 +300,7 @@ def replace_tasks(
     """Return the changes that replace the dirty tasks of a slot; none if a live task is clean already.
 
     A running task goes on until the new one can take over. Otherwise the new task starts after all have stopped;
-    start-first, one of them stays until it runs.
+    start-first, one of them stays until it runs, unless it has no node, or may hold the place at the replica's data.
     """
     live = [task for task in slot if is_live(task)]
     if any(not context.is_dirty(task) for task in live):
@@ -314,12 +308,18 @@ def replace_tasks(
     keep = preferred_task(live, context) if live else None
     if keep is not None and context.can_hand_over(keep):
         new = context.new_successor(ids, key, keep)
-    elif keep is not None and (not context.start_first or (context.prepares_first and not keep.node_id)):
+    elif keep is not None and not _stays_beside_new_task(keep, context):
         keep, new = None, context.new_task(ids, key, api.TaskState.READY)
     else:
         new = context.new_task(ids, key)
     stopped = [task for task in live if task is not keep]
     return (*(api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped), api.Create(new))
+
+
+def _stays_beside_new_task(old: api.Task, context: ServiceContext) -> bool:
+    if not context.prepares_first:
+        return context.start_first
+    return context.start_first and bool(old.node_id) and not context.data.sources
 
 
 def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges:

@@ -187,6 +187,10 @@ class Rollout:
             self._begin(key, task)
             return True
         state = task.status.state
+        is_clean = state is api.TaskState.RUNNING and task.spec_version == self._version
+        if self._parked and is_clean and task.id not in self._running_since:
+            self._has_clean_task = True  # The update has not created it, but a scaling has.
+            return True
         new = view.task(self._active[key]) if key in self._active else None
         if new is not None and new.status.err and self._may_park(new, tasks_at(view, key), view):
             self._parked.add(self._active.pop(key))

@@ -11,10 +11,17 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.plugin import Group, Host, Placement, Refusals, Reservation, read_only
-from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR, DataHome, describe_unready, find_longest_wait
+from swarmlab.scheduling.facts.data_nodes import (
+    DATA,
+    WAITS_FOR,
+    WAITS_FOR_PLACE,
+    DataHome,
+    describe_unready,
+    find_longest_wait,
+)
 from swarmlab.scheduling.facts.job_labels import priority_of
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
-from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, reservations, tasks_at
+from swarmlab.scheduling.moves import is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
 from swarmlab.scheduling.scheduler.filters import refusal_reason, refusal_texts
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
@@ -31,8 +38,8 @@ class HeldRoom(NamedTuple):
 
     group: Group
     place: int
-    #: The node takes the task once its stopping tasks have ended.
-    is_due: bool
+    #: Global tasks may take it: the task will not start soon, and the node is large enough for all of them.
+    is_lent: bool = False
 
 
 class JointReturn(NamedTuple):
@@ -101,6 +108,11 @@ class DataReturns:
                 changes.add_record("placed", group, None, placement, 0)
                 return True
             error = _describe_wait(changes.view, group, home, node, place) if refusals else ""
+        starts_first = task.id in self._predecessors and not (is_stop_first(task) or self._is_sent(task, home))
+        lacks_only_room = {each.kind for each in refusals} == {"room"}
+        if starts_first and lacks_only_room and not _will_take(changes.view, group, node, place):
+            self.leave_waiting(group, task, WAITS_FOR_PLACE)
+            return True
         longest = find_longest_wait(service.spec, home, node) if refusals and not self._is_sent(task, home) else None
         if longest is not None and changes.view.now < (end := api.after(created_at(task), longest)):
             self.retry_at = min(self.retry_at or end, end)
@@ -113,15 +125,19 @@ class DataReturns:
         if all(each.kind == "partner" for each in refusals) and (is_joint or not is_successor):
             others = read_only(np.arange(len(changes.view.nodes)) != place)
             closed = Refusals(others, f"without its {home.text}", plugin=DATA)
-            room = self._to_room(group, place, is_due=True)
+            room = self._to_room(group, place)
             self.joint[task.id] = JointReturn(replace(one, id=f"{group.id}/joint"), group, closed, error, room)
             self._count([room], 1)
             return True
         self.leave_waiting(group, task, error)
         if is_successor:
             self._predecessors.note_blocked(task, group, place)
-        elif _may_hold_room(changes.view, group, place):
-            self._held_room.append(self._to_room(group, place, is_due=_will_take(changes.view, group, node, place)))
+        elif _is_large_enough(changes.view, place, [task]) and all(each.kind != "node" for each in refusals):
+            # The node may take it one day, so the room that other tasks free is kept for it.
+            global_tasks = [each for each in self._snapshot.tasks_on(node.id) if is_live(each) and not each.slot]
+            is_lent = _is_large_enough(changes.view, place, [task, *global_tasks])
+            is_lent = is_lent and not _will_take(changes.view, group, node, place)
+            self._held_room.append(self._to_room(group, place)._replace(is_lent=is_lent))
         return True
 
     def _is_sent(self, task: api.Task, home: DataHome) -> bool:
@@ -129,7 +145,7 @@ class DataReturns:
         old = self._snapshot.task(predecessor_of(task)) if task.id in self._predecessors else None
         return old is not None and old.node_id != home.node
 
-    def _to_room(self, group: Group, place: int, *, is_due: bool) -> HeldRoom:
+    def _to_room(self, group: Group, place: int) -> HeldRoom:
         """Return the CPUs and the memory of a task. They count as a task of its service only to keep its rivals away.
 
         Otherwise its followers would start without it.
@@ -139,7 +155,7 @@ class DataReturns:
         has_rivals = any(each.term.avoid for each in view.binding_terms(group))
         service = group.service if has_rivals else api.ServiceId("")
         held = view.register_group(replace(group, id=f"held:{group.id}", service=service, reservation=amounts))
-        return HeldRoom(held, place, is_due)
+        return HeldRoom(held, place)
 
     def _count(self, rooms: Iterable[HeldRoom], count: int) -> None:
         self._changes.count_on_nodes([(each.group, each.place) for each in rooms], count)
@@ -202,11 +218,11 @@ def _will_take(view: SchedulerView, group: Group, node: api.Node, place: int) ->
     return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])
 
 
-def _may_hold_room(view: SchedulerView, group: Group, place: int) -> bool:
-    """Return whether the node may take the group one day, so that the room which other tasks free is kept for it."""
-    nodes, wanted = view.nodes, group.reservation
-    is_large = wanted.nano_cpus <= nodes.cpu_total[place] and wanted.memory_bytes <= nodes.memory_total[place]
-    return bool(is_large) and not any(each.mask[place] and each.kind == "node" for each in view.refusals(group))
+def _is_large_enough(view: SchedulerView, place: int, tasks: Sequence[api.Task]) -> bool:
+    """Return whether the node has the CPUs and the memory for these tasks, if it runs no others."""
+    wanted = [reservations(task.spec) for task in tasks]
+    has_cpus = sum(each.nano_cpus for each in wanted) <= view.nodes.cpu_total[place]
+    return bool(has_cpus and sum(each.memory_bytes for each in wanted) <= view.nodes.memory_total[place])
 
 
 def _describe_wait(view: SchedulerView, group: Group, home: DataHome, node: api.Node, place: int) -> str:

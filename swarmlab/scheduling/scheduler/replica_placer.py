@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Host, Refusals, read_only
-from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR_ROOM, DataHome, name_on_node
+from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR_ROOM, DataHome, name_on_node, waits_for_data
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, to_group
@@ -71,7 +71,8 @@ class ReplicaPlacer:
         group = to_group(f"gang:{batch.id}", batch.tasks[0], service, len(batch.tasks))
         old = [predecessor_of(task) for task in batch.tasks if task.id in self._predecessors]
         old += list_stopping(self._snapshot.tasks_of(service.id))
-        if self._changes.view.without_tasks(old).total_room(group) < group.count:
+        wanted = sum(task.id in self._predecessors or not waits_for_data(task) for task in batch.tasks)
+        if self._changes.view.without_tasks(old).total_room(group) < wanted:
             return batch.names
         return [name for name in batch.names if name not in self._predecessors]
 
