@@ -8,6 +8,13 @@ VOLUME = "--mount source=rows,target=/data"
 OWN_VOLUME = "--mount source=r{{.Task.Slot}},target=/data"
 GANG = "--label swarmlab.gang=shop"
 PORT = "--publish mode=host,published=5432,target=5432"
+SPARE_FILTER = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(task, node, cluster):
+    return node.free_cpus - task.cpus >= 0.5
+"""
 UPDATE = "service update db --image better"
 with_and_without_gang = pytest.mark.parametrize("gang", ["", GANG])
 
@@ -244,3 +251,47 @@ def test_a_start_first_update_replaces_a_replica_that_is_still_starting(swarm, f
     cluster.type(UPDATE)
     cluster.pass_time("1m")
     assert list_images(cluster) == ["better"]
+
+
+@pytest.mark.parametrize("flags", ["", PORT])
+def test_a_replica_that_is_still_starting_outlasts_a_misspelt_tag(swarm, flags):
+    cluster = swarm(workers=1)
+    cluster.model("db", "slow", start="20s")
+    cluster.model("db", "misspelt", prepare_fails=1)
+    cluster.type(f"service create --detach --name db {VOLUME} {flags} --update-order start-first slow")
+    cluster.type("service update --image misspelt db")
+    cluster.pass_time("1m")
+    assert list_images(cluster) == ["slow"]
+
+
+def test_a_start_first_update_takes_the_place_that_a_filter_counts(swarm, tmp_path):
+    plugin = tmp_path / "spare.py"
+    plugin.write_text(SPARE_FILTER)
+    cluster = swarm(f"--plugin {plugin}")
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 2 --update-order start-first postgres")
+    homes = find_nodes(cluster)
+    cluster.type(UPDATE)
+    cluster.pass_time("1m")
+    assert (find_nodes(cluster), list_images(cluster)) == (homes, ["better"])
+
+
+def test_a_replica_that_an_update_has_added_is_monitored(swarm):
+    cluster = swarm()
+    cluster.model("db", "crashing", run="3s", exit_code=1)
+    flags = "--update-failure-action rollback --update-monitor 30s"
+    cluster.type(f"service create --name db {OWN_VOLUME} {flags} postgres")
+    [home] = cluster.running("db")
+    cluster.type(f"node drain {home}", "service update --image crashing --replicas 2 db")
+    cluster.pass_time("1m")
+    assert cluster.service("db").spec.task.container.image == "postgres"
+
+
+@pytest.mark.parametrize("other", ["global --reserve-cpu 1.5", "global --reserve-cpu 8", "global-job --reserve-cpu 2"])
+def test_a_small_global_task_starts_if_it_changes_nothing_for_the_replica(swarm, other):
+    cluster = swarm(workers=1)
+    cluster.model("other", "job", run="1s")
+    cluster.type(f"service create --name db {VOLUME} --reserve-cpu 3 postgres", "service scale db=0")
+    cluster.type(f"service create --detach --name other --mode {other} {'job' if 'job' in other else 'nginx'}")
+    cluster.type("service create --name web --reserve-cpu 2 nginx", "service scale db=1")
+    cluster.type("service create --name logs --mode global --reserve-cpu 0.25 nginx")
+    assert cluster.running("logs") == {"w1": 1}

@@ -263,7 +263,9 @@ class TaskEviction(MoveAttempt):
     def list_displaced(self, reading: ServiceReading) -> set[api.TaskId]:
         """Return the tasks of the source that a new leader has stopped in favour of a successor without a node."""
         placement = self.written["TaskTemplate"].get("Placement")
-        if self.order != START_FIRST or reading.has_older_tasks:
+        # If the tasks differ from the written spec, a deployment has stopped the old ones, in the owner's order.
+        is_deployed = differs(self.written["TaskTemplate"], reading.spec["TaskTemplate"])
+        if self.order != START_FIRST or reading.has_older_tasks or is_deployed:
             return set()
         unplaced = (task for task in reading.live if not task.get("NodeID"))
         slots = {task.get("Slot") for task in unplaced if task["Spec"].get("Placement") == placement}

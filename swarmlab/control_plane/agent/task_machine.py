@@ -233,7 +233,7 @@ class TaskMachine:
             return replace(stop, operation=ControllerOperation.TERMINATE) if self._terminating else stop
         if state in PAUSES and state >= self.task.desired_state:
             return None
-        if state is api.TaskState.READY and self.has_predecessor:
+        if state is api.TaskState.READY and (self.has_predecessor or self.held):
             return None
         transition = _NEXT[state]
         if self.held and transition.operation in (ControllerOperation.PREPARE, ControllerOperation.START):

@@ -53,7 +53,7 @@ class Worker:
 
     A lost manager never stops a task. Secrets and configs are in memory only; a task sees those that it refers to.
     After a restart, tasks whose secrets or configs are missing wait for the first complete assignment. So do those
-    with mounts that have yet to start, since their replica may have its data on another node by now.
+    with local data that have yet to start, since their replica may have its data on another node by now.
     """
 
     def __init__(self, reporter: Reporter) -> None:
@@ -81,8 +81,7 @@ class Worker:
         """Continue the stored tasks from their last status."""
         for kept in tasks:
             machine = TaskMachine(kept.task, kept.status, self._dependencies, kept=True)
-            has_mounts = kept.task.spec.container is not None and bool(kept.task.spec.container.mounts)
-            machine.held = has_mounts or not self._has_all(kept.task)
+            machine.held = bool(find_written_sources(kept.task.spec)) or not self._has_all(kept.task)
             self._machines[kept.task.id] = machine
         return self._advance(sorted(self._machines), now)
 

@@ -300,26 +300,22 @@ def replace_tasks(
     """Return the changes that replace the dirty tasks of a slot; none if a live task is clean already.
 
     A running task goes on until the new one can take over. Otherwise the new task starts after all have stopped;
-    start-first, one of them stays until it runs, unless it has no node, or may hold the place at the replica's data.
+    start-first, one of them stays until it runs.
     """
     live = [task for task in slot if is_live(task)]
     if any(not context.is_dirty(task) for task in live):
         return ()
     keep = preferred_task(live, context) if live else None
-    if keep is not None and context.can_hand_over(keep):
+    # Start-first, a task that is still starting hands over once it runs.
+    will_serve = context.start_first and context.prepares_first and may_be_running(context.view, keep)
+    if keep is not None and (will_serve or context.can_hand_over(keep)):
         new = context.new_successor(ids, key, keep)
-    elif keep is not None and not _stays_beside_new_task(keep, context):
+    elif keep is not None and (not context.start_first or (context.prepares_first and not keep.node_id)):
         keep, new = None, context.new_task(ids, key, api.TaskState.READY)
     else:
         new = context.new_task(ids, key)
     stopped = [task for task in live if task is not keep]
     return (*(api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped), api.Create(new))
-
-
-def _stays_beside_new_task(old: api.Task, context: ServiceContext) -> bool:
-    if not context.prepares_first:
-        return context.start_first
-    return context.start_first and bool(old.node_id) and not context.data.sources
 
 
 def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges:

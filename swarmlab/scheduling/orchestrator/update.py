@@ -187,9 +187,10 @@ class Rollout:
             self._begin(key, task)
             return True
         state = task.status.state
-        is_clean = state is api.TaskState.RUNNING and task.spec_version == self._version
-        if self._parked and is_clean and task.id not in self._running_since:
-            self._has_clean_task = True  # The update has not created it, but a scaling has.
+        is_clean = state is api.TaskState.RUNNING and is_live(task) and task.spec_version == self._version
+        if self._parked and self._last_done is None and is_clean and task.id not in self._running_since:
+            # A scaling has created it. It is the first task of the new spec, and so is monitored.
+            self._running_since[task.id] = self._last_done = now
             return True
         new = view.task(self._active[key]) if key in self._active else None
         if new is not None and new.status.err and self._may_park(new, tasks_at(view, key), view):

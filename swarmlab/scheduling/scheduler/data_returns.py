@@ -20,7 +20,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     find_longest_wait,
 )
 from swarmlab.scheduling.facts.job_labels import priority_of
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, reservations, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, reservations, tasks_at
 from swarmlab.scheduling.moves import is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
 from swarmlab.scheduling.scheduler.filters import refusal_reason, refusal_texts
@@ -38,8 +38,8 @@ class HeldRoom(NamedTuple):
 
     group: Group
     place: int
-    #: Global tasks may take it: the task will not start soon, and the node is large enough for all of them.
-    is_lent: bool = False
+    #: The task, if it will not start soon, so that a global task may borrow the room.
+    lender: api.Task | None = None
 
 
 class JointReturn(NamedTuple):
@@ -108,9 +108,8 @@ class DataReturns:
                 changes.add_record("placed", group, None, placement, 0)
                 return True
             error = _describe_wait(changes.view, group, home, node, place) if refusals else ""
-        starts_first = task.id in self._predecessors and not (is_stop_first(task) or self._is_sent(task, home))
-        lacks_only_room = {each.kind for each in refusals} == {"room"}
-        if starts_first and lacks_only_room and not _will_take(changes.view, group, node, place):
+            needs_place = bool(refusals) and self._needs_place(task, group, home, place)
+        if needs_place and not _will_take(changes.view, group, node, place):
             self.leave_waiting(group, task, WAITS_FOR_PLACE)
             return True
         longest = find_longest_wait(service.spec, home, node) if refusals and not self._is_sent(task, home) else None
@@ -134,11 +133,25 @@ class DataReturns:
             self._predecessors.note_blocked(task, group, place)
         elif _is_large_enough(changes.view, place, [task]) and all(each.kind != "node" for each in refusals):
             # The node may take it one day, so the room that other tasks free is kept for it.
-            global_tasks = [each for each in self._snapshot.tasks_on(node.id) if is_live(each) and not each.slot]
-            is_lent = _is_large_enough(changes.view, place, [task, *global_tasks])
-            is_lent = is_lent and not _will_take(changes.view, group, node, place)
-            self._held_room.append(self._to_room(group, place)._replace(is_lent=is_lent))
+            lender = None if _will_take(changes.view, group, node, place) else task
+            self._held_room.append(self._to_room(group, place)._replace(lender=lender))
         return True
+
+    def is_lent(self, task: api.Task, room: HeldRoom) -> bool:
+        """Return whether a global task may take the room: it does not become the reason why the replica waits."""
+        if room.lender is None:
+            return False
+        view = self._changes.view
+        present = filter(occupies_node, self._snapshot.tasks_on(view.nodes.ids[room.place]))
+        tasks = [room.lender, *(each for each in present if is_active(each) and not each.slot)]
+        return _is_large_enough(view, room.place, [task, *tasks]) or not _is_large_enough(view, room.place, tasks)
+
+    def _needs_place(self, task: api.Task, group: Group, home: DataHome, place: int) -> bool:
+        """Return whether this is a start-first successor that its node takes once the predecessor has stopped."""
+        if task.id not in self._predecessors or is_stop_first(task) or self._is_sent(task, home):
+            return False
+        gone = [predecessor_of(task), *list_stopping(self._snapshot.tasks_on(home.node))]
+        return not any(each.mask[place] for each in self._changes.view.without_tasks(gone).refusals(group))
 
     def _is_sent(self, task: api.Task, home: DataHome) -> bool:
         """Return whether the operator has sent the replica to this node, and it can run on until that takes it."""

@@ -13,6 +13,7 @@ after all groups were placed, so that the reason is still true.
 """
 
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 
 import numpy as np
 from msgspec.structs import replace
@@ -80,7 +81,7 @@ class SchedulingRound:
             # A global task has no other node, so room that may never be enough is not held against it.
             for batch in batches:
                 tasks = batch.tasks if predecessors else ()
-                with returns.without_held_room(lambda room: room.is_lent), returns.in_place_of(tasks):
+                with returns.without_held_room(partial(returns.is_lent, batch.tasks[0])), returns.in_place_of(tasks):
                     if (group := groups.to_group(batch)) is not None:
                         self._confirm(group, batch, pending_tasks, predecessors)
 

@@ -256,6 +256,19 @@ def test_a_second_move_of_a_new_leader_restarts_no_task_on_the_source(seed: int)
     assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["site"] < 4)
 
 
+def test_a_deployment_that_stops_all_tasks_during_a_move_halts_nothing() -> None:
+    def deploy(spec: Json) -> None:
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = "v3"
+        spec["UpdateConfig"] = {"Parallelism": 0, "Order": "stop-first"}
+
+    swarm, attached = _begin_move("start-first")
+    swarm.images["v2"] = ImageModel(start=30)
+    attached.run(3)
+    swarm.edit("site", deploy)
+    attached.run(70)
+    assert (swarm.fewest["site"], attached.core.rebalance_status().halted) == (0, "")
+
+
 @pytest.mark.parametrize("seed", range(24))
 def test_two_elections_in_a_move_halt_if_they_cost_a_replica(seed: int) -> None:
     swarm, attached = _begin_move("start-first", seed)
