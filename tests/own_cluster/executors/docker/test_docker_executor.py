@@ -264,11 +264,14 @@ async def test_a_container_that_was_removed_under_us_ends_the_task(node: LiveExe
 
 
 async def test_running_out_of_memory_is_said(node: LiveExecutorHarness) -> None:
+    """containerd watches for OOM kills only after the start, so the container waits for a signal."""
     task = node.task(
-        "tail /dev/zero",
+        "trap 'exec tail /dev/zero' USR1; echo ready; while true; do sleep 0.1; done",
         task_spec={"resources": ResourceRequirements(limits=Resources(memory_bytes=8 << 20), swap_bytes=0)},
     )
     await node.run(task)
+    await node.line(task, b"ready")
+    await node.executor.engine.request("POST", f"/containers/web.3.{task.id}/kill", {"signal": "USR1"})
     assert refused(await node.do(WAIT, task)) == "task: non-zero exit (137): out of memory"
 
 
