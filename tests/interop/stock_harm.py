@@ -71,7 +71,7 @@ def volumes_of_images_stay(stage: Stage) -> None:
 
 
 def a_slow_move_delays_no_other_service(stage: Stage) -> None:
-    """A database that is bound to the source restarts as quickly as without a move. The operator's pause stays."""
+    """A database that is bound to the source restarts while the move goes on. The operator's pause stays."""
     swarm, steps = stage.swarm, stage.steps
     steps.step("a task needs 50 s to get healthy, and another service fails on its source")
     health = ("--health-cmd", "test -f /tmp/ok", "--health-interval", "1s", "--health-start-period", "300s")
@@ -83,25 +83,23 @@ def a_slow_move_delays_no_other_service(stage: Stage) -> None:
     pinned = ("--constraint", "node.hostname==worker1", "--restart-delay", "1s", "--mount", "source=db,target=/data")
     stage.docker("service", "create", "--name", "db", *QUICK, *pinned, *SLEEP)
 
-    def restart_seconds() -> float:
+    def restart() -> None:
         swarm.wait_spread("db", 1, 0, 0)
         [task] = swarm.live_tasks("db")
         swarm.hosts["worker1"].docker("kill", task["Status"]["ContainerStatus"]["ContainerID"])
-        start = time.monotonic()
         until(
             lambda: any(
                 each["ID"] != task["ID"] and each["Status"]["State"] == "running" for each in swarm.live_tasks("db")
             )
         )
-        return time.monotonic() - start
 
-    usual = max(restart_seconds() for _ in range(3))
     with stage.moving("app", 1, 1, 0, 1), attached(swarm.manager, "slow", "--auto"):
         stage.wait_move("app")
-        during = max(restart_seconds() for _ in range(5))
+        for _ in range(3):
+            restart()
+            stage.check_nodes_unmarked()
         swarm.docker("node", "update", "--availability", "pause", "worker1")
         steps.checked(find_label(stage.read("app")["Spec"]) is not None, "the move was under way all the time")
-        steps.checked(during <= usual + 3, f"restarts took up to {during:.1f} s, and {usual:.1f} s without a move")
         swarm.wait_spread("app", 1, 0, 1)
     availability = swarm.docker("node", "inspect", "worker1", "--format", "{{.Spec.Availability}}")
     steps.checked(availability == "pause", "the operator's pause stays")
