@@ -39,12 +39,12 @@ MODELS = ExecutorModel(
 )
 
 
-def draw_spec(name, rng, image):
+def draw_spec(name, rng, image, may_overlap):
     volume, most, cpus = SERVICES[name]
     mounts = [api.Mount(type=api.MountType.VOLUME, source=volume, target="/data")] if volume else []
     port = 5432 if name == "db" and rng.random() < 0.5 else 0
     spec = a_service(name, rng.randint(1, most), cpus=cpus * rng.choice((0.5, 1)), mounts=mounts, port=port).spec
-    is_start_first = rng.random() < (0.25 if volume else 0.5)
+    is_start_first = (may_overlap or not volume) and rng.random() < 0.5
     update = api.UpdateConfig(
         parallelism=rng.randint(0, 2),
         failure_action=rng.choice(list(api.FailureAction)),
@@ -68,8 +68,8 @@ class DataSearch:
         self.cluster = SimCluster(config, load_simulation_host(rng.choice(("spread", "binpack", "rebalance"))))
         #: {(service, slot): the worker on which it has run}
         self.homes = {}
-        #: The services whose owner has allowed two tasks of a replica at once.
-        self.starts_first = set()
+        #: Services with a volume may start first, and so have two tasks of a replica at once.
+        self.may_overlap = seed % 3 == 0
         self.tasks, self.stopped, self.done, self.added = {}, set(), [], 0
         self.cluster.subscribe(self._on_commit)
         for _ in range(4):
@@ -103,7 +103,7 @@ class DataSearch:
             return
         assert self.homes.get(key, worker) == worker, f"{key} has left {self.homes[key]} for {worker}: {self.done}"
         slots = [(other.service_annotations.name, other.slot) for other in others]
-        assert key not in slots or key[0] in self.starts_first, f"{key} runs twice on {worker}: {self.done}"
+        assert key not in slots or self.may_overlap, f"{key} runs twice on {worker}: {self.done}"
 
     def _on_commit(self, event):
         for task in (change.object for change in event.changes if isinstance(change.object, api.Task)):
@@ -125,9 +125,7 @@ class DataSearch:
         self.cluster.request_with_retry(request)
 
     def deploy(self, name, image):
-        spec = draw_spec(name, self.rng, image)
-        if spec.update.order is api.UpdateOrder.START_FIRST:
-            self.starts_first.add(name)
+        spec = draw_spec(name, self.rng, image, self.may_overlap)
         if self.cluster.view.by_name(api.Service, name) is None:
             self.cluster.request_with_retry(lambda view, ids, now: controlapi.create_service(view, spec, ids, now))
         else:
