@@ -174,11 +174,12 @@ def test_a_rollback_ends_although_a_replica_waits(swarm):
 def test_a_stack_returns_to_its_data_before_it_fills_the_nodes(swarm, tmp_path):
     cluster, file = swarm(workers=1), tmp_path / "stack.yml"
     deploy = {"resources": {"reservations": {"cpus": "2"}}}
-    for replicas in (1, 2):
+    for replicas, is_db_first in ((1, False), (2, True)):
         app = {"image": "nginx", "deploy": {**deploy, "replicas": replicas}}
         db = {"image": "postgres", "volumes": ["rows:/d"], "deploy": deploy}
         file.write_text(json.dumps({"services": {"app": app, "db": db}, "volumes": {"rows": {}}}))
-        cluster.type(f"stack deploy -c {file} shop")
+        text = cluster.type(f"stack deploy -c {file} shop")
+        assert (text.index("shop_db") < text.index("shop_app")) == is_db_first
         assert cluster.running("shop_db") == cluster.running("shop_app") == {"w1": 1}
         cluster.type("stack rm shop")
 
@@ -295,3 +296,21 @@ def test_a_small_global_task_starts_if_it_changes_nothing_for_the_replica(swarm,
     cluster.type("service create --name web --reserve-cpu 2 nginx", "service scale db=1")
     cluster.type("service create --name logs --mode global --reserve-cpu 0.25 nginx")
     assert cluster.running("logs") == {"w1": 1}
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.parametrize("flags", ["", PORT, "--reserve-cpu 3"])
+def test_replicas_keep_their_volumes_beside_zones_terms_usage_and_a_global_service(swarm, flags, order):
+    cluster = swarm("--strategy usage-aware", workers=4)
+    cluster.type(*(f"node update --label-add zone={zone} w{number}" for number, zone in enumerate("aabb", 1)))
+    cluster.type("service create --name agent --mode global --reserve-cpu 0.5 nginx")
+    rules = "--placement-pref spread=node.labels.zone --label swarmlab.affinity.apart=service!=db"
+    cluster.type(f"service create --name db --replicas 2 {VOLUME} {flags} {rules} --update-order {order} postgres")
+    homes, drained = find_nodes(cluster), min(cluster.running("db"))
+    cluster.type(f"node drain {drained}", UPDATE)
+    cluster.pass_time("1m")
+    assert list_images(cluster) == ["better"]
+    assert cluster.pending("db") == [f"it waits for its volume rows on {drained}, which is drained"]
+    cluster.type(f"node update --availability active {drained}")
+    cluster.pass_time("1m")
+    assert (find_nodes(cluster), list_images(cluster), len(cluster.running("agent"))) == (homes, ["better"] * 2, 4)
