@@ -6,6 +6,7 @@ The folder of a release has files that this release wrote. They are never writte
     alone.tar.gz     a cluster of one process with three workers; `web` has six tasks
     swarm.tar.gz     three locked managers and a worker
     policy.tar.gz    three managers with a stored policy, local data and two pauses
+    data.tar.gz      three managers with replicas that wait for the drained node n3, and an update under way
     recording        the first cluster, while `web` is scaled and a node is lost and returns
     files.tar.gz     results, traces, plugins, programs and JSON outputs; `expect/` has what the release printed
 
@@ -32,7 +33,7 @@ class Release(NamedTuple):
     commit: str
     #: Placements and planned moves in its recording.
     recorded: tuple[int, int]
-    #: Folders of results whose run is repeated. The folders `results` of v2 to v7 have the same run.
+    #: Folders of results whose run is repeated. The folders `results` of v2 to v8 have the same run.
     repeated: tuple[str, ...] = ()
     #: {service: running tasks} of its clusters.
     alone: Mapping[str, int] = {"agent": 3, "once": 0, "web": 6}
@@ -83,6 +84,7 @@ RELEASES = (
     Release("v5", "0.4.0", "65868993", (4, 2), repeated=("job-results",)),
     Release("v6", "0.5.0", "93b44606", (4, 2), repeated=("usage-results",)),
     Release("v7", "0.6.0", "6ce3937f", (4, 2), repeated=("results",)),
+    Release("v8", "0.7.0", "c30f893d", (6, 2), repeated=("results",)),
 )
 
 

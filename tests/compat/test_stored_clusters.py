@@ -204,3 +204,32 @@ def test_managers_without_flags_follow_the_stored_policy(release, tmp_path):
         wait_until(lambda: "not_on_n3" in "".join(read_findings(socket)), lambda: read_findings(socket), pause=0.2)
         (shown,) = read(socket, "strategy", "show")
         assert (shown["name"], shown["parameters"]) == (stored["name"], stored["parameters"])
+
+
+@one_swarm
+@for_each_release("expect/data-service.json")
+def test_replicas_still_wait_for_their_data_and_an_update_goes_on(release, tmp_path):
+    release.unpack(tmp_path)
+    waiting = ("shop_db", "shop_files", "shop_stopped", "wiki_db")
+    with run_nodes(release, "data", tmp_path, "--executor=sim", "--strategy=rebalance") as (socket, *_):
+
+        def find_waits():
+            return [line for line in read_findings(socket) if "n3" in line.partition("shop_db.1")[2]]
+
+        wait_until(find_waits, lambda: read_findings(socket), pause=0.2)
+        assert to_specs(inspect_all(socket, "service")) == to_specs(release.read_json("expect/data-service.json"))
+        for command in (
+            "service scale shop_stopped=1",
+            f"stack deploy -c {tmp_path}/stack/wiki.yml wiki",
+            "node update --label-add new=yes n1",
+        ):
+            assert run_command(command.split(), socket).code == 0
+
+        def find_nodes(*services):
+            tasks = read(socket, "service", "ps", "--filter=state=running", *services)
+            return [task["node"] for task in tasks if task["desired_state"] == "running"]
+
+        wait_until(lambda: find_nodes("shop_web") == ["n1"], lambda: find_nodes("shop_web"), pause=0.2)
+        assert find_nodes(*waiting) == []
+        assert run_command(["node", "update", "--availability=active", "n3"], socket).code == 0
+        wait_until(lambda: find_nodes(*waiting) == ["n3"] * 4, lambda: find_nodes(*waiting), pause=0.2)

@@ -135,12 +135,36 @@ def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, cap
 
 
 @for_each_line("plugins/expected.txt")
-def test_a_plugin_of_the_manual_places_the_same(release, case, wanted, unpacked, monkeypatch):
+def test_a_plugin_of_the_manual_decides_the_same(release, case, wanted, unpacked, monkeypatch):
     monkeypatch.chdir("plugins")
-    flags = case.split() if case.startswith("--") else [f"--strategy={case}"]
-    assert read_output("sim", "run", "--debug", "--scenario=shop.yml", "--seed=1", *flags)["tasks"] == literal_eval(
-        wanted
-    )
+    if wanted == "better":
+        setting = ["--cluster=10x8cpu/32GiB", "--workload=poisson:rate=1/s,tasks=30,memory=choice:1GiB:8GiB"]
+        assert read_output("ab", f"--candidate-plugin=./{case}", "--seeds=6", "--jobs=1", *setting)["verdict"] == wanted
+        return
+    if Path("hour.yml").exists():
+        flags = ["--scenario=hour.yml", f"--plugin=./{case}"]
+    else:
+        flags = ["--scenario=shop.yml", *(case.split() if case.startswith("--") else [f"--strategy={case}"])]
+    assert read_output("sim", "run", "--debug", "--seed=1", *flags)["tasks"] == literal_eval(wanted)
+
+
+@for_each_line("start/expected.txt")
+def test_a_workload_begins_on_the_same_nodes(release, case, wanted, unpacked, monkeypatch):
+    monkeypatch.chdir("start")
+    placements = {
+        "start": ["trace.json", "--strategy=rebalance", "--service=shop_web"],
+        "manifest.yaml": ["manifest.yaml", "--strategy=binpack"],
+    }
+    if case in placements:
+        lines = run_command(["sim", "place", "--cluster=nodes.csv", *placements[case]]).lines
+        assert " ".join(word for line in lines if line.startswith("worker") for word in line.split()[:2]).startswith(
+            wanted
+        )
+        return
+    flags = [] if case == "busy.yml" else ["--cluster=nodes.csv", "--strategy=spread"]
+    metrics = read_output("sim", "run", "-q", f"--workload={case}", "--seed=1", *flags)["metrics"]
+    figures = dict(pair.split("=") for pair in wanted.split())
+    assert {name: f"{metrics[name]:.3f}" for name in figures} == figures
 
 
 @for_each_line("stack/expected.txt")
