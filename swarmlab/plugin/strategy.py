@@ -102,10 +102,11 @@ class Strategy(RenamedMembers):
     def plan_in_background(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups | None:  # noqa: ARG002
         """Start planning `groups` in the background, for strategies that need long to decide.
 
-        A live cluster calls this before each `place`. Return the groups that stay pending meanwhile; the host calls
-        again after the returned duration, or when the cluster changes. `place` gets the other groups, and must return
-        at once with the best plan so far. A simulation never calls this: its time stands still, so `place` may take as
-        long as it needs. The inherited method returns None: all groups are placed at once. Provisional.
+        A live cluster calls this at most once in a round, before `place` gets new tasks or those of a drain. Return the
+        groups that stay pending meanwhile; the host calls again after the returned duration, or when the cluster
+        changes. `place` gets all other groups, such as the next task of a rolling update, and must return at once with
+        the best plan so far. A simulation never calls this: its time stands still, so `place` may take as long as it
+        needs. The inherited method returns None: all groups are placed at once. Provisional.
         """
         return None
 

@@ -425,11 +425,17 @@ class Host(HookCalls):
             self._request_round(plan.retry_at)
         return plan
 
-    def think(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:
-        """Return the groups that their strategies plan in the background; none if a strategy fails."""
+    def think(self, groups: Sequence[Group], view: ClusterView, called: set[Strategy] | None = None) -> DeferredGroups:
+        """Return the groups that their strategies plan in the background; none if a strategy fails.
+
+        `called` collects the strategies of a round. Each gets one batch, since a second one would cancel its search.
+        """
         parts: list[DeferredGroups] = []
+        called = set() if called is None else called
         for strategy, own in self._by_strategy(groups):
-            if type(strategy).plan_in_background is not Strategy.plan_in_background:
+            may_search = type(strategy).plan_in_background is not Strategy.plan_in_background and strategy not in called
+            if may_search and any(view.capacity(group).any() for group in own):
+                called.add(strategy)
                 deferred = self._defer_groups(strategy, own, view)
                 parts += [deferred] if deferred.groups else []
         if not parts:

@@ -197,3 +197,13 @@ def attribute_texts(nodes: Sequence[api.Node], key: str) -> list[str]:
         name = key.removeprefix(NODE_LABELS)
         return [node.spec.annotations.labels.get(name, "") for node in nodes]
     return [attribute_text(node, key) for node in nodes]
+
+
+def meets_constraints(spec: api.TaskSpec, node: api.Node) -> bool:
+    """Return whether the node meets the constraints of the spec. Invalid ones exclude no node."""
+    if spec.placement is None or not spec.placement.constraints:
+        return True
+    try:
+        return Constraints.parse(spec.placement.constraints).match(node)
+    except api.InvalidSpec:
+        return True

@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.framework.store.snapshot import ObjectTable
 from swarmlab.plugin.move_rules import split_list
-from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import (
     DataHome,
     find_binding_data,
@@ -257,7 +257,7 @@ class ServiceData:
             left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
             for record in left:
                 node = self._view.node(record.nodes[source][0])
-                if node is not None and node.id not in in_use and self.meets_constraints(node):
+                if node is not None and node.id not in in_use and meets_constraints(self._spec.task, node):
                     home = DataHome(node.id, source, is_certain=True, service=record.service, slot=record.slot)
                     found.setdefault(record.slot, home)
         return found
@@ -279,11 +279,3 @@ class ServiceData:
                 if self._view.by_name(api.Service, record.service) and self._view.node(record.nodes[source][0]):
                     return source, record.service, record.nodes[source][0]
         return None
-
-    def meets_constraints(self, node: api.Node) -> bool:
-        """Return whether the node meets the constraints of the spec."""
-        placement = self._spec.task.placement
-        try:
-            return Constraints.parse(placement.constraints if placement is not None else ()).match(node)
-        except api.InvalidSpec:
-            return True  # Such constraints exclude no node.

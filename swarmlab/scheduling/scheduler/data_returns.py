@@ -189,20 +189,22 @@ class DataReturns:
         self._held_room = before
 
     @contextmanager
-    def in_place_of(self, tasks: Sequence[api.Task]) -> Iterator[None]:
+    def in_place_of(self, tasks: Sequence[api.Task], *, is_evicted: bool = False) -> Iterator[None]:
         """As `Predecessors.in_place_of`. No room is held against a successor on the node of its predecessor."""
         old = (self._snapshot.task(predecessor_of(task)) for task in tasks if task.id in self._predecessors)
-        places = {self._changes.view.nodes.index(task.node_id) for task in old if task is not None}
-        with self.without_held_room(lambda room: room.place in places), self._predecessors.in_place_of(tasks):
+        places = {self._changes.view.nodes.index(task.node_id) for task in old if task is not None and not is_evicted}
+        with (
+            self.without_held_room(lambda room: room.place in places),
+            self._predecessors.in_place_of(tasks, is_evicted=is_evicted),
+        ):
             yield
 
     @contextmanager
     def planning_joint(self) -> Iterator[None]:
-        """Let each joint task get its node, and no other, in the context. The room of the rest is held afterwards."""
+        """Free the room of the joint tasks in the context. The room of the rest is held afterwards."""
         joint = self.joint.values()
         self._count((each.room for each in joint), -1)
-        with self._changes.refusing([], {each.batch.id: [each.refusals] for each in joint}):
-            yield
+        yield
         self._count((each.room for each in joint), 1)
 
     def _on_assigned(self, group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:

@@ -44,6 +44,8 @@ class GroupPlacer:
         #: None: the round has no limit of time.
         self.pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         self._changes, self._host, self._pending_tasks, self._put_off = changes, host, pending_tasks, put_off
+        self._searching: set[Strategy] = set()
+        self._awaits_search = False
 
     def to_group(self, batch: TaskBatch) -> Group | None:
         """Return the group of the batch. If its service is gone, remove its tasks from the queue and return None."""
@@ -56,7 +58,7 @@ class GroupPlacer:
         group = to_group(batch.id, first, service, len(batch.tasks))
         return self._changes.view.register_group(replace(group, max_replicas=1) if batch.is_apart else group)
 
-    def place(self, queue: Sequence[TaskBatch]) -> list[UnplacedTasks]:
+    def place(self, queue: Sequence[TaskBatch], *, may_search: bool = False) -> list[UnplacedTasks]:
         """Have the strategies place all groups at once. Return the tasks that are left."""
         groups: dict[str, Group] = {}
         left: dict[str, TaskBatch] = {}
@@ -67,13 +69,8 @@ class GroupPlacer:
         if not groups:
             return []
         requested = sorted(groups.values(), key=lambda group: -group.priority)
-        if self._changes.view.real_time:
-            later = self._host.think(requested, self._changes.view)
-            if later.groups:
-                self.retry_after, self.deferred = later.after, (*self.deferred, *later.groups)
-                requested = [group for group in requested if group.id not in later.groups]
-                if not requested:
-                    return []
+        if may_search and self._changes.view.real_time and not (requested := self._search(requested)):
+            return []
         # Only the last MAX_RECORDS groups: the history would drop earlier records.
         recorded = {group.id for group in requested[-MAX_RECORDS:]} if self._changes.records_reasons else set[str]()
 
@@ -96,6 +93,18 @@ class GroupPlacer:
             for group in own
             if left[group.id].tasks
         ]
+
+    def _search(self, groups: list[Group]) -> list[Group]:
+        """Begin or continue the searches in the background. Return the groups that are placed now."""
+        if self._awaits_search:
+            self.deferred += tuple(group.id for group in groups)
+            return []
+        later = self._host.think(groups, self._changes.view, self._searching)
+        if later.groups:
+            self.retry_after, self.deferred = later.after, (*self.deferred, *later.groups)
+            groups = [group for group in groups if group.id not in later.groups]
+            self._awaits_search = not groups
+        return groups
 
     def _omit_deferred(self, batches: Iterable[TaskBatch]) -> Iterable[TaskBatch]:
         """Return the tasks that the recorded round has decided, in a round that repeats it."""

@@ -63,11 +63,13 @@ class Predecessors:
             self._changes.actions.append((api.Update(replace(old, desired_state=api.TaskState.SHUTDOWN)),))
 
     @contextmanager
-    def in_place_of(self, tasks: Sequence[api.Task]) -> Iterator[None]:
+    def in_place_of(self, tasks: Sequence[api.Task], *, is_evicted: bool = False) -> Iterator[None]:
         """Make the decisions of the context without the predecessors of these tasks. Stop-first, their room is free."""
         names = [task.id for task in tasks if task.id in self._leaving]
         before = (self._snapshot.task(predecessor_of(task)) for task in tasks if is_stop_first(task))
         sharing = [old for old in before if old is not None and occupies_node(old)]
+        if is_evicted:  # Another one of the tasks could take that room.
+            sharing = [old for old in sharing if not api.node_takes_tasks(self._snapshot.node(old.node_id))]
         self._changes.count_on_nodes([self._leaving[name] for name in names], -1)
         if sharing:
             self._changes.view = self._changes.view.with_room_of(sharing, 1)

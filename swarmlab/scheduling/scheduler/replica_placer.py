@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Host, Refusals, read_only
+from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DATA, WAITS_FOR_ROOM, DataHome, name_on_node, waits_for_data
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.moves import predecessor_of
-from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, to_group
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
 from swarmlab.scheduling.scheduler.data_returns import DataReturns, list_stopping
 from swarmlab.scheduling.scheduler.group_placer import GroupPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
@@ -32,8 +33,10 @@ class ReplicaPlacer:
         self._groups, self._predecessors, self._returns = groups, predecessors, returns
         #: {id of a batch: its data}, if its tasks would use the volume of another replica on some nodes.
         self._common_volumes: dict[str, ServiceData] = {}
-        #: The successors that may take any node, each as a batch.
+        #: The successors that may take the node of their predecessor, each as a batch.
         self._successors: list[TaskBatch] = []
+        #: The other successors: {the node on which a rule may count their predecessors, or "": their batches}
+        self._evicted: dict[str, list[TaskBatch]] = {}
         #: Gangs with a task that is bound to its data. They are planned while no held room counts as a member.
         self._gangs: set[str] = set()
 
@@ -60,9 +63,32 @@ class ReplicaPlacer:
         bound = self._returns.decide([(one, home) for one, home in singles if home], whole)
         self._gangs = {self._find_gang(one) for one, _ in singles if one.names[0] in bound and one.names[0] in whole}
         free = set(successors) - bound - whole
-        self._successors = [one for one, _ in singles if one.names[0] in free]
+        evicted = {one.names[0] for one, _ in singles if one.names[0] in free and self._is_evicted(one.tasks[0])}
+        in_place = free - evicted
+        self._successors = sorted((one for one, _ in singles if one.names[0] in in_place), key=self._rank)
+        services = {one.tasks[0].service_id for one, _ in singles if one.names[0] in evicted}
+        has_rules = any(map(self._changes.view.has_counting_rules, sorted(services)))
+        for batch in batches:
+            parts: dict[str, list[api.Task]] = {}
+            for task in (task for task in batch.tasks if task.id in evicted):
+                old = self._snapshot.task(predecessor_of(task)) if has_rules and task.id in self._predecessors else None
+                parts.setdefault(old.node_id if old else "", []).append(task)
+            for node, tasks in parts.items():
+                name = batch.id if len(tasks) == len(batch.tasks) else f"{batch.id}/{tasks[0].id}"
+                self._evicted.setdefault(node, []).append(
+                    TaskBatch(name, tuple(tasks), tuple(task.id for task in tasks))
+                )
         decided = bound | free
         return [rest for batch in batches if (rest := batch.without(decided)).tasks]
+
+    def _rank(self, batch: TaskBatch) -> int:
+        group = self._groups.to_group(batch)
+        return -group.priority if group else 0
+
+    def _is_evicted(self, task: api.Task) -> bool:
+        old = self._snapshot.task(predecessor_of(task))
+        node = self._snapshot.node(old.node_id) if old is not None and occupies_node(old) else None
+        return node is None or not (api.node_takes_tasks(node) and meets_constraints(task.spec, node))
 
     def _list_gang_tasks(self, batch: TaskBatch, service: api.Service) -> Sequence[api.TaskId]:
         """Return the tasks that are planned with their gang: successors only if not all fit in place of the old."""
@@ -80,58 +106,71 @@ class ReplicaPlacer:
         group = self._groups.to_group(batch) if self._host.hooks.gangs else None
         return self._host.gang(group) if group is not None else ""
 
-    def place_singles(self, batches: list[TaskBatch]) -> tuple[list[TaskBatch], list[UnplacedTasks]]:
-        """Decide about the successors, and then about the joint returns with their gangs and partners.
-
-        Return the other `batches`, and the tasks that need a reason yet.
-        """
+    def place_successors(self, batches: list[TaskBatch]) -> list[TaskBatch]:
+        """Decide about the successors, and then about the joint returns. Return the other `batches`."""
         for one in self._successors:
-            self._place_successor(one)
-        if not (self._gangs or self._returns.joint):
-            return batches, []
-        with self._returns.without_held_room(lambda _: True):
-            return self._place_joint(batches)
+            self._place_successors([one], is_evicted=False)
+        together, batches = self._find_joint(batches) if self._gangs or self._returns.joint else ([], batches)
+        if self._evicted:
+            lowest = max(self._rank(batch) for own in self._evicted.values() for batch in own)
+            gangs = {self._find_gang(batch) for batch in batches if self._rank(batch) >= lowest} - {""}
+            if urgent := {
+                each.id: each for each in batches if self._rank(each) < lowest and self._find_gang(each) not in gangs
+            }:
+                self._evicted.setdefault("", []).extend(urgent.values())
+                batches = [each for each in batches if each.id not in urgent]
+        steps: dict[tuple[int, bool, str], list[TaskBatch]] = {}
+        for node, own in self._evicted.items():
+            for batch in own:
+                steps.setdefault((self._rank(batch) if len(self._evicted) > 1 else 0, not node, node), []).append(batch)
+        for key in sorted(steps):
+            self._place_successors(steps[key], is_evicted=True)
+        if together:
+            self._place_joint(together)
+        return batches
 
-    def _place_successor(self, one: TaskBatch) -> None:
-        with self._returns.in_place_of(one.tasks):
-            for unplaced in self.place_apart([one]):
+    def _place_successors(self, batches: Sequence[TaskBatch], *, is_evicted: bool) -> None:
+        with self._returns.in_place_of([task for batch in batches for task in batch.tasks], is_evicted=is_evicted):
+            for unplaced in self.place_apart(batches, may_search=is_evicted):
                 if not self._changes.view.capacity(unplaced.group).any():
-                    self._predecessors.note_blocked(one.tasks[0], unplaced.group, None)
+                    for task in unplaced.batch.tasks:
+                        self._predecessors.note_blocked(task, unplaced.group, None)
                 self._groups.give_reason(unplaced)
 
-    def _place_joint(self, batches: Sequence[TaskBatch]) -> tuple[list[TaskBatch], list[UnplacedTasks]]:
+    def _find_joint(self, batches: Sequence[TaskBatch]) -> tuple[list[TaskBatch], list[TaskBatch]]:
         joint = self._returns.joint
         terms = (term for each in joint.values() if each.error for term in self._changes.view.binding_terms(each.group))
         partners = {aim for each in terms if each.term.hard and not each.term.avoid for aim in each.aims}
         together, others = [each.batch for each in joint.values()], list[TaskBatch]()
         for batch in batches:
-            first = batch.tasks[0]
-            is_queued = self._host.hooks.queues and (job_of(first) or first.job_iteration is not None)
-            is_tied = first.service_id in partners or self._find_gang(batch) in self._gangs
-            (together if is_tied and not is_queued else others).append(batch)
-        with self._returns.planning_joint():
-            left = self.place_apart(together)
-        without_reason = []
-        for unplaced in left:
-            waiting = joint.get(unplaced.batch.names[0])
-            if waiting is not None and waiting.error:
-                self._returns.leave_waiting(waiting.group, waiting.batch.tasks[0], waiting.error)
-            else:
-                without_reason.append(unplaced)
-        return others, without_reason
+            is_tied = batch.tasks[0].service_id in partners or self._find_gang(batch) in self._gangs
+            (together if is_tied else others).append(batch)
+        return together, others
 
-    def place_apart(self, batches: Sequence[TaskBatch]) -> list[UnplacedTasks]:
+    def _place_joint(self, batches: Sequence[TaskBatch]) -> None:
+        joint = self._returns.joint
+        with self._returns.without_held_room(lambda _: True), self._returns.planning_joint():
+            with self._changes.refusing([], {each.batch.id: [each.refusals] for each in joint.values()}):
+                left = self.place_apart(batches)
+            for unplaced in left:
+                waiting = joint.get(unplaced.batch.names[0])
+                if waiting is not None and waiting.error:
+                    self._returns.leave_waiting(waiting.group, waiting.batch.tasks[0], waiting.error)
+                else:
+                    self._groups.give_reason(unplaced)
+
+    def place_apart(self, batches: Sequence[TaskBatch], *, may_search: bool = False) -> list[UnplacedTasks]:
         """Place the batches, and give replicas with a common volume a node each. Return the tasks that are left.
 
         If no such node is left, new replicas share a volume. One that has left its data does so only if others do.
         """
         common = {batch.id: self._common_volumes[batch.id] for batch in batches if batch.id in self._common_volumes}
         if not common:
-            return self._groups.place(batches)
+            return self._groups.place(batches, may_search=may_search)
         taken = {name + _APART: [_refuse_other_volumes(self._changes.view, data)] for name, data in common.items()}
         apart = [replace(each, id=each.id + _APART, is_apart=True) if each.id in common else each for each in batches]
         with self._changes.refusing([], taken):
-            left = self._groups.place(apart)
+            left = self._groups.place(apart, may_search=may_search)
             if not any(each.batch.is_apart for each in left):
                 return left
             # A gang that has failed is planned again as a whole, with as many tasks apart as there are such nodes.

@@ -70,6 +70,8 @@ class SchedulingRound:
         shortcuts = self._host.shortcuts if is_long and not self._host.hooks.gangs else None
         changed = backlog.keep(pending_tasks.tasks) if backlog and shortcuts else None
         unassigned, preassigned, moving, ending, successors = pending_tasks.for_round(changed)
+        if successors and changed is not None:  # Tasks of the backlog may have a higher priority.
+            unassigned, backlog = pending_tasks.for_round().unassigned, None
         for task in ending:
             self._end_task(task)
         groups = GroupPlacer(self.changes, self._host, pending_tasks, deferred)
@@ -80,7 +82,7 @@ class SchedulingRound:
         def confirm(batches: Iterable[TaskBatch]) -> None:
             # A global task has no other node, so room that may never be enough is not held against it.
             for batch in batches:
-                tasks = batch.tasks if predecessors else ()
+                tasks = batch.tasks
                 with returns.without_held_room(partial(returns.is_lent, batch.tasks[0])), returns.in_place_of(tasks):
                     if (group := groups.to_group(batch)) is not None:
                         self._confirm(group, batch, pending_tasks, predecessors)
@@ -88,28 +90,29 @@ class SchedulingRound:
         smaller, larger = self._find_rivals(unassigned, preassigned, groups)
         unassigned = replicas.return_to_data(unassigned, successors)
         confirm(batch for batch in preassigned if batch.id not in larger)
-        unassigned, left = replicas.place_singles(unassigned)
-        if larger:
-            groups.pause = None  # The preassigned tasks would take the nodes of the paused ones.
-            rest = replicas.place_apart([batch for batch in unassigned if batch.id in smaller])
-            unassigned = [*(each.batch for each in rest), *(each for each in unassigned if each.id not in smaller)]
-            confirm(batch for batch in preassigned if batch.id in larger)
-        predecessors.stop_blocking()
         if self._host.hooks.queues:
             unassigned = [
                 batch for batch in unassigned if not job_of(batch.tasks[0]) and batch.tasks[0].job_iteration is None
             ]
+        unassigned = replicas.place_successors(unassigned)
+        if larger:
+            pause, groups.pause = groups.pause, None  # The preassigned tasks would take the nodes of the paused ones.
+            for unplaced in replicas.place_apart([batch for batch in unassigned if batch.id in smaller]):
+                groups.give_reason(unplaced)
+            unassigned, groups.pause = [each for each in unassigned if each.id not in smaller], pause
+            confirm(batch for batch in preassigned if batch.id in larger)
         offers: Iterable[list[TaskBatch]] = [unassigned]
         if backlog and shortcuts:
             backlog.add(unassigned, self._snapshot)
             offers = backlog.offer(shortcuts, lambda: self.changes.view.table)
-        left += [unplaced for batches in offers for unplaced in replicas.place_apart(batches)]
+        left = [unplaced for batches in offers for unplaced in replicas.place_apart(batches, may_search=True)]
         for unplaced in left:
             groups.give_reason(unplaced)
         self.deferred, self.retry_after, self.retry_at = groups.deferred, groups.retry_after, returns.retry_at
         predecessors.release(moving)
         for task in moving:
             self._move(task)
+        predecessors.stop_blocking()
         if groups.pause is not None and groups.pause.stopped:
             self.retry_after, self.is_paused = groups.pause.find_rest(), True
 

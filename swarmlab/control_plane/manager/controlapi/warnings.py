@@ -31,6 +31,7 @@ from swarmlab.scheduling.facts.constraint import (
     Constraint,
     Constraints,
     canonical_key,
+    meets_constraints,
     node_attribute,
 )
 from swarmlab.scheduling.facts.data_nodes import (
@@ -122,7 +123,8 @@ def _data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     if other := bound.find_other_user():
         volume, user, home = other
         if any(
-            node.id != home and api.node_takes_tasks(node) and bound.meets_constraints(node) for node in view.nodes()
+            node.id != home and api.node_takes_tasks(node) and meets_constraints(spec.task, node)
+            for node in view.nodes()
         ):
             [name] = (api.node_name(node) for node in view.nodes() if node.id == home)
             yield (
@@ -145,7 +147,7 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
         return ""
     if unready := describe_unready(node):
         why = f"is {unready}"
-    elif not bound.meets_constraints(node):
+    elif not meets_constraints(spec.task, node):
         why = "does not meet the constraints"
     elif not _has_room(view, node, (service.id, slot), reservations(spec.task)):
         why = "has too little room"

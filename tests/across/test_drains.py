@@ -1,0 +1,107 @@
+"""The tasks of a drain are planned together, so priorities, solvers and limits apply to them as to new tasks."""
+
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin import DeferredGroups, Host, Strategy
+from swarmlab.scheduling.moves import REPLACES, REPLACES_ORDER, STOP_FIRST
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
+
+pytestmark = pytest.mark.quick
+
+RUNNING, READY, DRAIN = api.TaskState.RUNNING, api.TaskState.READY, api.Availability.DRAIN
+HIGH = {"swarmlab.priority": "10"}
+DRAINED = a_node("old", cpus=32, availability=DRAIN)
+
+
+def replaced(service, node="old", slot=1, before=None):
+    """Return a running task, and its stop-first successor, which has the name SERVICE.SLOT."""
+    name = f"{service.id}.{slot}"
+    old = a_task(f"0-{name}", before or service, node=node, slot=slot, state=RUNNING)
+    labels = api.Annotations(labels={REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})
+    return [old, a_task(name, service, slot=slot, desired=READY, annotations=labels)]
+
+
+def nodes_of(harness, *services):
+    return [harness.task(f"{name}.1").node_id for name in services]
+
+
+@pytest.mark.parametrize("availability", list(api.Availability))
+def test_the_higher_priority_gets_the_only_free_node(availability):
+    rule = ["node.id!=old"] if availability is api.Availability.ACTIVE else []
+    services = [a_service("a", cpus=3, constraints=rule), a_service("b", cpus=3, constraints=rule, labels=HIGH)]
+    nodes = [a_node("old", cpus=8, availability=availability), a_node("n1")]
+    assert nodes_of(SchedulerHarness(nodes, services, *map(replaced, services)), "a", "b") == ["", "n1"]
+
+
+@pytest.mark.parametrize(("labels", "wanted"), [(HIGH, ["n1", ""]), ({}, ["", "n1"])])
+def test_a_new_task_goes_before_a_drained_one_only_with_a_higher_priority(labels, wanted):
+    new, drained = a_service("a", cpus=3, labels=labels), a_service("b", cpus=3)
+    harness = SchedulerHarness([DRAINED, a_node("n1"), new, drained], a_task("a.1", new), replaced(drained))
+    assert nodes_of(harness, "a", "b") == wanted
+
+
+@pytest.mark.parametrize("availability", [DRAIN, api.Availability.ACTIVE])
+def test_the_solver_fits_all_tasks(availability, needs_solver):
+    services = [
+        a_service(name, cpus=cpus, constraints=["node.id!=old"]) for name, cpus in zip("abc", (2, 2, 4), strict=True)
+    ]
+    nodes = [a_node("old", cpus=8, availability=availability), a_node("n1"), a_node("n2")]
+    assert not SchedulerHarness(nodes, services, *map(replaced, services), host=Host.load("optimal")).pending()
+
+
+def test_tasks_of_two_drained_nodes_keep_their_places_in_a_rule_by_zone():
+    zones = {"e1": "east", "e2": "east", "w1": "west", "w2": "west"}
+    nodes = [a_node(name, labels={"zone": zone}) for name, zone in zones.items()]
+    nodes[::2] = [replace(node, spec=replace(node.spec, availability=DRAIN)) for node in nodes[::2]]
+    a = a_service("a", labels={"swarmlab.affinity.apart": "service!=b domain=zone"})
+    b = a_service("b", constraints=["node.labels.zone==east"])
+    harness = SchedulerHarness(
+        nodes, [a, b], replaced(a, "w1"), replaced(b, "e1"), host=Host.load("spread", ["affinity"])
+    )
+    assert nodes_of(harness, "a", "b") == ["w2", "e2"]
+
+
+class Patient(Strategy):
+    """Plans each batch for a second. Another batch cancels that."""
+
+    name = "patient"
+    batch, since = (), 0
+
+    def plan_in_background(self, groups, view):
+        batch = tuple(group.id for group in groups)
+        if batch != self.batch:
+            self.batch, self.since = batch, view.now
+        return DeferredGroups(batch, api.seconds(0.1)) if view.now - self.since < api.SECOND else None
+
+
+def test_a_drain_an_update_and_new_tasks_wait_for_one_search():
+    drained, updated, new = (a_service(name, 2, cpus=1) for name in ("drained", "updated", "new"))
+    pairs = [replaced(service, node, slot) for service, node in ((drained, "old"), (updated, "n1")) for slot in (1, 2)]
+    objects = [DRAINED, a_node("n1", cpus=7), drained, updated, new, *tasks_of(new, 2)]
+    harness = SchedulerHarness(objects, *pairs, host=Host(Patient(), strict=True), hurried=True, debounce=1)
+    assert [*harness.pending().values()] == [""] * 4
+    harness.pass_time(api.seconds(1.05))
+    assert all(harness.task(new.id).node_id for _, new in pairs)
+    assert all(harness.pending().values())
+
+
+def test_a_drained_task_without_room_takes_no_search_from_new_tasks():
+    large, new, strategy = a_service("large", cpus=9), a_service("new"), Patient()
+    objects = [DRAINED, a_node("n1"), large, new, a_task("new.1", new), *replaced(large)]
+    harness = SchedulerHarness(objects, host=Host(strategy, strict=True), hurried=True, debounce=1)
+    assert {task: bool(why) for task, why in harness.pending().items()} == {"large.1": True, "new.1": False}
+    harness.pass_time(api.seconds(1.05))
+    assert nodes_of(harness, "large", "new") == ["", "n1"]
+
+
+def test_a_live_update_follows_a_cost_function_without_a_wait(tmp_path, needs_solver):
+    (plugin := tmp_path / "large.py").write_text(
+        "from swarmlab.plugin import hookimpl\n"
+        "@hookimpl\ndef swarmlab_cost(node):\n    return len(node.tasks) / node.cpus\n"
+    )
+    web = a_service("web", 2)
+    objects = [a_node("n1"), a_node("n2"), a_node("n3", cpus=8), web, *replaced(web, "n1"), *replaced(web, "n2", 2)]
+    harness = SchedulerHarness(objects, host=Host.load("optimal", [str(plugin)], strict=True), hurried=True)
+    assert harness.on("web")["n3"] == 2
