@@ -105,3 +105,24 @@ def test_a_live_update_follows_a_cost_function_without_a_wait(tmp_path, needs_so
     objects = [a_node("n1"), a_node("n2"), a_node("n3", cpus=8), web, *replaced(web, "n1"), *replaced(web, "n2", 2)]
     harness = SchedulerHarness(objects, host=Host.load("optimal", [str(plugin)], strict=True), hurried=True)
     assert harness.on("web")["n3"] == 2
+
+
+@pytest.mark.parametrize("resource", ["cpus", "memory"])
+@pytest.mark.parametrize(("before", "after"), [(1, 2), (2, 1)])
+@pytest.mark.parametrize("phase", ["same round", "download", "stop", "election"])
+def test_a_stop_first_pair_reserves_the_larger_amount(resource, before, after, phase):
+    old, new = replaced(
+        web := a_service("web", **{resource: after}), "n1", before=a_service("web", **{resource: before})
+    )
+    other = a_service("other", 3, **{resource: 1})
+    harness = SchedulerHarness([a_node("n1", **{resource: 4}), web, other, old, new], lead=phase != "same round")
+    if phase in ("stop", "election"):
+        harness.change(api.Task, old.id, desired_state=api.TaskState.SHUTDOWN)
+    if phase == "election":
+        harness.lead()
+    harness.create(*tasks_of(other, 3))
+    if phase == "same round":
+        harness.lead()
+    assert (nodes_of(harness, "web"), harness.on("other")) == (["n1"], {"n1": 2})
+    view = harness.seen()
+    assert view.without_tasks([old.id]).capacity(view.group_of(other.id, 3)).tolist() == [2 - after]

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Placement, Reservation
 from swarmlab.scheduling.moves import MOVE_TO, REPLACES, is_stop_first, predecessor_of
-from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group
+from swarmlab.scheduling.scheduler.columns.demand import find_common_room, occupies_node, room_of, to_group
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -39,9 +39,8 @@ class Predecessors:
         #: {successor without a node: the group and the node of its predecessor}
         self._leaving = dict(self._find_leaving())
         self._blocked: list[_BlockedSuccessor] = []
-        if self._leaving:
-            changes.count_on_nodes(self._leaving.values(), 1)
-            changes.subscribe(self._on_assigned)
+        changes.count_on_nodes(self._leaving.values(), 1)
+        changes.subscribe(self._on_assigned)
 
     def __contains__(self, successor: api.TaskId) -> bool:
         return successor in self._leaving
@@ -49,8 +48,11 @@ class Predecessors:
     def __len__(self) -> int:
         return len(self._leaving)
 
-    def _on_assigned(self, _group: Group, tasks: Sequence[api.Task], _nodes: Sequence[api.NodeId]) -> None:
-        for task in tasks:
+    def _on_assigned(self, _group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:
+        for task, node in zip(tasks, nodes, strict=True):
+            old = self._snapshot.task(predecessor_of(task)) if REPLACES in task.annotations.labels else None
+            if old is not None and old.node_id == node and occupies_node(old) and is_stop_first(task):
+                self._changes.view = self._changes.view.with_rooms([find_common_room(old, task)], 1)
             self._leaving.pop(task.id, None)
 
     def release(self, tasks: Iterable[api.Task]) -> None:
@@ -72,10 +74,10 @@ class Predecessors:
             sharing = [old for old in sharing if not api.node_takes_tasks(self._snapshot.node(old.node_id))]
         self._changes.count_on_nodes([self._leaving[name] for name in names], -1)
         if sharing:
-            self._changes.view = self._changes.view.with_room_of(sharing, 1)
+            self._changes.view = self._changes.view.with_rooms(map(room_of, sharing), 1)
         yield
         if sharing:
-            self._changes.view = self._changes.view.with_room_of(sharing, -1)
+            self._changes.view = self._changes.view.with_rooms(map(room_of, sharing), -1)
         self._changes.count_on_nodes([self._leaving[name] for name in names if name in self._leaving], 1)
 
     def note_blocked(self, task: api.Task, group: Group, place: int | None) -> None:

@@ -36,7 +36,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.scheduler import affinity
 from swarmlab.scheduling.scheduler.branches import BranchStep, NoteFunction
-from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable, with_task_moved
 from swarmlab.scheduling.scheduler.decision_history import LazyDecisionRecord
 from swarmlab.scheduling.scheduler.object_views import to_reservation
@@ -280,12 +280,11 @@ class SchedulerView(PlacementRules):
         table = table.with_released(released) if released else table
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
-    def with_room_of(self, tasks: Iterable[api.Task], sign: int) -> "SchedulerView":
-        """Return the branch in which the CPUs, the memory and the ports of tasks are free (1), or used again (-1)."""
+    def with_rooms(self, rooms: Iterable[NodeRoom], sign: int) -> "SchedulerView":
+        """Return the branch in which the rooms are free (1), or used again (-1)."""
         table = self.table
-        for task in tasks:
-            if (place := table.index(task.node_id)) is not None:
-                table = table.with_room(task, place, sign)
+        for room in rooms:
+            table = table.with_room(room, sign)
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":

@@ -18,6 +18,7 @@ from its report and its tasks, and a new leader needs no other record.
 
 from collections.abc import Iterable, Mapping, Sequence
 from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -213,6 +214,26 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         priority = int(labels.get(PRIORITY_LABEL, 0))
     user, queue = labels.get(USER_LABEL, ""), labels.get(QUEUE_LABEL, "")
     return replace(group, job=job_of(first), user=user, queue=queue, priority=priority)
+
+
+class NodeRoom(NamedTuple):
+    """CPUs, memory and host ports on one node."""
+
+    node: api.NodeId
+    resources: api.Resources
+    ports: tuple[tuple[str, int], ...] = ()
+
+
+def room_of(task: api.Task) -> NodeRoom:
+    """Return what a stop-first successor may take over from the task."""
+    return NodeRoom(task.node_id, reservations(task.spec), host_ports(task.endpoint))
+
+
+def find_common_room(old: api.Task, new: api.Task) -> NodeRoom:
+    """Return what a task and its stop-first successor both reserve. It counts once, since only one of them runs."""
+    one, other = reservations(old.spec), reservations(new.spec)
+    common = api.Resources(min(one.nano_cpus, other.nano_cpus), min(one.memory_bytes, other.memory_bytes))
+    return NodeRoom(old.node_id, common)
 
 
 def job_of(task: api.Task) -> str:

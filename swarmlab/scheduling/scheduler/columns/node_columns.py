@@ -17,10 +17,12 @@ from swarmlab.plugin import FAILURES
 from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
 from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
 from swarmlab.scheduling.facts.task_states import SlotKey, host_ports, reservations, tasks_at
-from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.moves import predecessor_of, shares_room
 from swarmlab.scheduling.scheduler.columns.demand import (
     GenericSupply,
     Held,
+    NodeRoom,
+    find_common_room,
     generic_supplies,
     held_units,
     is_active,
@@ -263,6 +265,7 @@ class NodeColumns:
             if _has_slot(tasks[0], view):
                 slots = Counter(_slot_key(task) for task in tasks if _is_live(task))
                 self._shared_slots.update(slot for slot, live in slots.items() if live > 1)
+                self._shared_slots.update(_slot_key(task) for task in tasks if _find_sharing_predecessor(task, view))
         self.version = view.version
 
     def apply_commit(
@@ -337,11 +340,20 @@ class NodeColumns:
         found: list[tuple[api.Task, api.TaskId]] = []
         for slot in sorted(self._shared_slots):
             live = [task for task in tasks_at(view, slot) if _is_live(task)]
-            if len(live) < 2:
+            if len(live) < 2 and not (live and _find_sharing_predecessor(live[0], view)):
                 # Only a new task can fill it twice again.
                 self._shared_slots.discard(slot)
             found += [(task, live[-1].id) for task in live[:-1] if occupies_node(task) and _replaces(live[-1], task)]
         return tuple(found)
+
+    def common_rooms(self, view: Snapshot) -> dict[api.TaskId, NodeRoom]:
+        """Return {task whose stop-first successor is prepared on the same node: what the columns count twice}."""
+        found = {}
+        for slot in self._shared_slots:
+            for task in tasks_at(view, slot):
+                if task.node_id in self.rows and occupies_node(task) and (old := _find_sharing_predecessor(task, view)):
+                    found[old.id] = find_common_room(old, task)
+        return found
 
     def services_with_shared_slots(self) -> frozenset[api.ServiceId]:
         """Return the services that may have several live tasks in one slot. `replaced_tasks` finds out which do."""
@@ -593,6 +605,12 @@ def _slot_key(task: api.Task) -> SlotKey:
 
 def _is_live(task: api.Task) -> bool:
     return task.desired_state <= _COMPLETE and task.status.state <= api.TaskState.RUNNING
+
+
+def _find_sharing_predecessor(new: api.Task, view: Snapshot) -> api.Task | None:
+    """Return the task on the same node that has to stop before this one starts."""
+    old = view.task(predecessor_of(new)) if new.desired_state is api.TaskState.READY else None
+    return old if old is not None and occupies_node(old) and shares_room(new, old) else None
 
 
 def _replaces(new: api.Task, old: api.Task) -> bool:

@@ -32,8 +32,8 @@ from swarmlab.plugin import (
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
-from swarmlab.scheduling.facts.task_states import host_ports, reservations
-from swarmlab.scheduling.scheduler.columns.demand import held_units, to_group
+from swarmlab.scheduling.facts.task_states import reservations
+from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, held_units, to_group
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
@@ -92,6 +92,10 @@ class BaseColumns:
         self.replaced_places: tuple[tuple[api.ServiceId, int], ...] = ()
         if replaced:
             self._uncount([task for task, _ in replaced], columns.rows)
+        #: As `NodeColumns.common_rooms`. The free resources count them once.
+        self.common_rooms = columns.common_rooms(view)
+        if self.common_rooms:
+            self._free_common_rooms()
         self.stopping = columns.stopping.snapshot()
         self.pod_services, self._traits = columns.pod_services, columns.traits
         self.node_bound = columns.node_bound
@@ -136,6 +140,13 @@ class BaseColumns:
             if node in self.node_rows.index:
                 flags[self.node_rows.index[node]] = True
         return read_only(flags)
+
+    def _free_common_rooms(self) -> None:
+        cpus, memory = self.cpu_free.copy(), self.memory_free.copy()
+        for node, resources, _ in self.common_rooms.values():
+            cpus[self.node_rows.index[node]] += resources.nano_cpus
+            memory[self.node_rows.index[node]] += resources.memory_bytes
+        self.cpu_free, self.memory_free = read_only(cpus), read_only(memory)
 
     def _uncount(self, tasks: Iterable[api.Task], rows: Mapping[api.NodeId, int]) -> None:
         """Subtract the tasks from the numbers of tasks, not from the used resources."""
@@ -601,13 +612,15 @@ class BranchNodeTable(NodeTable):
         table._devices, table.last_change, table.unreserved = self._devices, last, read_only(unreserved)
         return table
 
-    def with_room(self, task: api.Task, node: int, sign: int) -> "BranchNodeTable":
-        """Return the branch in which the CPUs, the memory and the ports of a task are free (1), or used again (-1)."""
-        nodes, counts, wanted = np.array([node], np.int64), np.array([-sign], np.int64), reservations(task.spec)
+    def with_room(self, room: NodeRoom, sign: int) -> "BranchNodeTable":
+        """Return the branch in which the room is free (1), or used again (-1)."""
+        if (node := self.index(room.node)) is None:
+            return self
+        nodes, counts, wanted = np.array([node], np.int64), np.array([-sign], np.int64), room.resources
         cpu_free, least_cpu = _take(self.cpu_free, nodes, counts, wanted.nano_cpus, self.least_cpu)
         memory_free, least_memory = _take(self.memory_free, nodes, counts, wanted.memory_bytes, self.least_memory)
         ports = self._ports
-        for port in host_ports(task.endpoint):
+        for port in room.ports:
             ports = ports.with_changes({port: ((nodes, counts), *ports.get(port, ()))})
         table = BranchNodeTable(self.base, cpu_free, memory_free, self.tasks, self._generic, self._services, ports)
         table.least_cpu, table.least_memory = least_cpu, least_memory
@@ -686,7 +699,8 @@ def with_task_moved(
         change = TaskChange(table.last_change, task.id, (place,), (count,))
         table = table.with_tasks(group, np.array([place], np.int64), np.array([count], np.int64), devices=held)
         table.last_change = change
-    return table
+    common = table.base.common_rooms.get(task.id)
+    return table.with_room(common, -1) if common is not None and at == common.node else table
 
 
 def _held_devices(task: api.Task, node: api.NodeId, group: Group, table: BranchNodeTable) -> DeviceChoice:

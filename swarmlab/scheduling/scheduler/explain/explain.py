@@ -16,7 +16,7 @@ from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
-from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, to_group
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, room_of, to_group
 from swarmlab.scheduling.scheduler.data_returns import RETURN_GROUP
 from swarmlab.scheduling.scheduler.decision_history import (
     DecisionRecord,
@@ -233,7 +233,7 @@ def _explain_pending(
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
     old = view.snapshot.task(api.TaskId(task.annotations.labels.get(REPLACES, "")))
     if old is not None and occupies_node(old) and is_stop_first(task):
-        view = view.with_room_of([old], 1)
+        view = view.with_rooms([room_of(old)], 1)
     refused = view.refusals(group)
     preassigned = task.node_id or api.NodeId(task.annotations.labels.get(MOVE_TO, ""))
     places: Ints = np.arange(len(view.nodes), dtype=np.int64)
