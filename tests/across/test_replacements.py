@@ -109,3 +109,16 @@ def test_an_update_goes_on_if_the_node_of_a_waiting_successor_is_drained(swarm):
     cluster.type(f"node update --availability pause {first}", "service update --image better db", f"node drain {first}")
     cluster.pass_time("3m")
     assert [task.spec.container.image for task in cluster.tasks("db")] == ["better"] * 2
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize("action", ["pause", "continue"])
+def test_a_missing_image_is_tried_as_often_as_the_restart_policy_allows(swarm, order, action):
+    cluster, created = swarm(workers=1), set()
+    cluster.model("web", "missing", prepare_fails=1)
+    flags = f"--restart-max-attempts 3 --update-order {order} --update-failure-action {action}"
+    cluster.type(f"service create --name web {flags} nginx")
+    cluster.cluster.subscribe(lambda event: created.update(task.id for task in event.view.tasks()))
+    cluster.type("service update --image missing web")
+    cluster.pass_time("1m")
+    assert (images(cluster), len(created)) == (["nginx"], 1 + 1 + 3)

@@ -251,7 +251,8 @@ def tasks_to_delete(slot: Sequence[api.Task], service: api.Service, limit: int) 
     if limit < 0 or excess <= 0:
         return
     needed = _needed(slot, service)
-    for task in slot:
+    # Restarts are counted from the newest tasks, so an older one that still runs must not displace them.
+    for task in slot[:excess] if api.restart_policy(service.spec.task).max_attempts else slot:
         if excess <= 0:
             return
         if task.id not in needed and _cannot_run(task):
