@@ -122,3 +122,27 @@ def test_a_missing_image_is_tried_as_often_as_the_restart_policy_allows(swarm, o
     cluster.type("service update --image missing web")
     cluster.pass_time("1m")
     assert (images(cluster), len(created)) == (["nginx"], 1 + 1 + 3)
+
+
+@pytest.mark.parametrize("action", ["pause", "continue"])
+def test_tasks_that_an_update_has_kept_stay_until_their_own_constraint_fails(swarm, action):
+    cluster = swarm(workers=2, heartbeat=api.MINUTE)
+    cluster.type(*(f"node update --label-add zone=east {name}" for name in ("w1", "w2")))
+    rule = "node.labels.zone=="
+    cluster.type(f"service create --name web --replicas 2 --constraint {rule}east --update-failure-action {action} app")
+    cluster.type(f"service update --constraint-rm {rule}east --constraint-add {rule}eats web")
+    cluster.pass_time("25m")
+    cluster.type("node update --label-add other=label w1")
+    managers = cluster.cluster.managers
+    cluster.in_server(lambda: (managers.crash_leader(), managers.start_all()))
+    cluster.pass_time("1m")
+    assert cluster.running("web") == {"w1": 1, "w2": 1}
+    cluster.type("node update --availability pause --label-rm zone w1", "node update --availability active w1")
+    assert cluster.running("web") == {"w2": 1}
+
+
+def test_a_task_follows_a_constraint_that_came_without_a_restart(swarm):
+    cluster = swarm(workers=1)
+    cluster.type("service create --name web nginx", "node update --label-add zone=east w1")
+    cluster.type("service update --constraint-add node.labels.zone==east web", "node update --label-rm zone w1")
+    assert cluster.running("web") == {}

@@ -18,7 +18,8 @@ from swarmlab.framework.component import (
     TimerFired,
 )
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
-from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.scheduling.facts.constraint import meets_constraints
+from swarmlab.scheduling.facts.data_nodes import follows_docker
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
@@ -307,6 +308,8 @@ class ConstraintEnforcer:
         self._proposals: ProposalQueue[api.NodeId] = ProposalQueue()
         #: Nodes to check.
         self._nodes: set[api.NodeId] = set()
+        #: Changed nodes as they were when all their tasks last passed the check.
+        self._before: dict[api.NodeId, api.Node] = {}
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
@@ -317,7 +320,7 @@ class ConstraintEnforcer:
             case BecameLeader(view=view):
                 self._view = view
                 self._proposals.reset()
-                self._nodes = {node.id for node in view.nodes()}
+                self._nodes, self._before = {node.id for node in view.nodes()}, {}
             case Proposed():
                 settled = self._proposals.on_proposal_result(event, now)
                 effects += settled.effects
@@ -337,11 +340,14 @@ class ConstraintEnforcer:
         for change in changes:
             obj, old = change.object, change.old
             if change.kind != api.ChangeKind.UPDATED:
+                if type(obj) is api.Node:
+                    self._before.pop(obj.id, None)
                 continue
             if type(obj) is api.Node:
                 assert isinstance(old, api.Node)
                 if may_suit_other_tasks(obj, old):
                     self._nodes.add(obj.id)
+                    self._before.setdefault(obj.id, old)
             elif type(obj) is api.Task and obj.status.state == api.TaskState.ASSIGNED:
                 assert isinstance(old, api.Task)
                 node = self._view.node(obj.node_id)
@@ -353,22 +359,28 @@ class ConstraintEnforcer:
         if node is None or node.spec.availability != api.Availability.ACTIVE:
             return []
         items = []
-        for task, why in find_violating_tasks(node, self._view):
+        before = None if follows_docker(self._view) else self._before.get(node_id, node)
+        for task, why in find_violating_tasks(node, self._view, before):
             status = replace(
                 task.status, state=api.TaskState.REJECTED, message=MESSAGE, err=why, timestamp=now, applied_at=now
             )
             fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": node_id, "why": why}
             record = Record("rejected", fields)
             items.append(ProposalItem(node_id, (api.Update(replace(task, status=status)),), (record,)))
+        if not items:
+            self._before.pop(node_id, None)
         return items
 
 
-def find_violating_tasks(node: api.Node, view: Snapshot) -> list[tuple[api.Task, str]]:
+def find_violating_tasks(node: api.Node, view: Snapshot, before: api.Node | None = None) -> list[tuple[api.Task, str]]:
     """Return the tasks that the node no longer suits, each with the reason, oldest first.
 
     The constraints are the current ones of the service; for a task without a service, its own. Tasks that are ASSIGNED
     or further reserve resources in the order of their age. A task that finds too little is rejected, and reserves
     nothing. Neither does one that waits to take the room of its predecessor.
+
+    `before` is the node before its change. With it, a task that only a change of its service has misplaced is left to
+    the update, which keeps it running until a successor can take over.
     """
     capacity = _NodeCapacity(node)
     found: list[tuple[api.Task, str]] = []
@@ -376,7 +388,7 @@ def find_violating_tasks(node: api.Node, view: Snapshot) -> list[tuple[api.Task,
         wanted = api.TaskState.ASSIGNED <= task.desired_state <= api.TaskState.COMPLETE
         if not wanted or task.status.state >= api.TaskState.COMPLETE:
             continue
-        why = _unsuitable(task, node, view)
+        why = "assigned node no longer meets constraints" if _is_misplaced(task, node, before, view) else None
         old = view.task(predecessor_of(task))
         has_own_room = old is None or not (is_live(old) and shares_room(task, old))
         if why is None and task.status.state >= api.TaskState.ASSIGNED and has_own_room:
@@ -386,21 +398,16 @@ def find_violating_tasks(node: api.Node, view: Snapshot) -> list[tuple[api.Task,
     return found
 
 
-def _unsuitable(task: api.Task, node: api.Node, view: Snapshot) -> str | None:
-    """Return why the node does not meet the constraints of the task; None if it does."""
-    spec = task.spec
-    if task.service_id:
-        service = view.service(task.service_id)
-        if service is None:
-            return None
-        spec = service.spec.task
-    if spec.placement is None or not spec.placement.constraints:
-        return None
-    try:
-        constraints = Constraints.parse(spec.placement.constraints)
-    except api.InvalidSpec:
-        return None
-    return None if constraints.match(node) else "assigned node no longer meets constraints"
+def _is_misplaced(task: api.Task, node: api.Node, before: api.Node | None, view: Snapshot) -> bool:
+    if not task.service_id:
+        return not meets_constraints(task.spec, node)
+    service = view.service(task.service_id)
+    if service is None or meets_constraints(service.spec.task, node):
+        return False
+    if before is None or service.spec.replicated is None or task.spec.placement == service.spec.task.placement:
+        return True
+    specs = task.spec, service.spec.task
+    return any(meets_constraints(spec, before) and not meets_constraints(spec, node) for spec in specs)
 
 
 class _NodeCapacity:
