@@ -5,7 +5,7 @@ import socket
 import struct
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 
 from swarmlab import api
@@ -13,6 +13,7 @@ from swarmlab.attached.swarm.mover_messages import RemoveTask, ServiceWritten
 from swarmlab.edges.docker import EngineAddress
 from swarmlab.edges.docker.address import DEFAULT_URL
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.edges.tls.compatibility import unverified_context
 from swarmlab.edges.tls.tunnel import TlsTunnel
 
@@ -56,7 +57,7 @@ async def open_swarmkit_socket(path: Path) -> AsyncIterator[SwarmKitSocket]:
     Raises:
         SwarmlabError: It does not answer.
     """
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         # The path identifies the server: only root can create it.
         tunnel = await stack.enter_async_context(TlsTunnel(path, unverified_context))
         client = await stack.enter_async_context(Client(tunnel.path, _CALL_SECONDS))

@@ -3,7 +3,7 @@
 import argparse
 import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
@@ -15,6 +15,7 @@ from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import printable
 
@@ -76,7 +77,7 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
     from swarmlab.cli.connection.kubernetes_attachment import as_unreachable
     from swarmlab.edges.kubernetes import connect_kubernetes
 
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         with as_unreachable():
             client = await connect_kubernetes(options.kube)
             stack.push_async_callback(client.close)

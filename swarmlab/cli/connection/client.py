@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from swarmlab import api
@@ -11,6 +11,7 @@ from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.errors import CommandError, quote, suggest_names
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
@@ -36,7 +37,7 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
         Unreachable: No cluster answers there, or the connection is lost.
         Unsupported: The cluster is Kubernetes, and the command does not apply to it.
     """
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         path = usual = socket_path(options.socket)
         if is_kube(options):
             from swarmlab.cli.connection.kubernetes_attachment import kubernetes_socket

@@ -3,7 +3,7 @@
 import argparse
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.sockets import is_alive
 from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.errors import CommandError
 
 _POLL_SECONDS = 0.2
@@ -33,7 +34,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
         Unreachable: The API server does not answer, or refuses this user.
     """
     moving = None
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         with as_unreachable():
             client = await connect_kubernetes(options.kube)
             stack.push_async_callback(client.close)

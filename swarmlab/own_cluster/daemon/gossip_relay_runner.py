@@ -2,12 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Self
 
 from swarmlab import api
 from swarmlab.edges.gossip import GOSSIP_PORT, GossipRelay, engine_addresses, gossip_address
 from swarmlab.edges.loop_driver import cancel_and_wait
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.own_cluster.daemon.process_context import ManagerContext, ProcessContext
 
@@ -58,7 +59,7 @@ class GossipRelayRunner:
     async def _run(self) -> None:
         while True:
             await self._wait_until(needed=True)
-            async with AsyncExitStack() as stack:
+            async with CleanupStack() as stack:
                 relay = GossipRelay(self._host, lambda: self._engines, port=self._port)
                 try:
                     await stack.enter_async_context(relay)

@@ -15,7 +15,7 @@ from swarmlab.edges.disk import check_space
 from swarmlab.edges.grpc.membership import join_group, leave_group
 from swarmlab.edges.grpc.reachability import serve_reachability_check
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.edges.stacked_context import StackedContext
+from swarmlab.edges.stacked_context import CleanupStack, StackedContext
 from swarmlab.edges.tls.ca_client import call, renew_certificate
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
@@ -82,7 +82,7 @@ class SwarmMember(StackedContext):
         self._renewer = CertificateRenewer(
             context, lambda: self.security.credentials, self._request_credentials, self.lifecycle.update_credentials
         )
-        self._manager_stack = AsyncExitStack()
+        self._manager_stack = CleanupStack()
         #: Set after a manager has opened a session.
         self.session_opened = asyncio.Event()
 
@@ -215,7 +215,7 @@ class SwarmMember(StackedContext):
 
     async def start_manager(self, initial_state: RecoveredState | None) -> None:
         lifecycle = self.lifecycle
-        async with AsyncExitStack() as stack:
+        async with CleanupStack() as stack:
             membership = ManagerMembership(
                 addresses_of(self.record),
                 self.security,
@@ -232,7 +232,7 @@ class SwarmMember(StackedContext):
         self._on_manager_started()
 
     async def stop_manager(self) -> None:
-        stack, self._manager_stack = self._manager_stack, AsyncExitStack()
+        stack, self._manager_stack = self._manager_stack, CleanupStack()
         self.manager = None
         await stack.aclose()
 

@@ -6,7 +6,7 @@
 import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -15,6 +15,7 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.docker_json import versions
 from swarmlab.own_cluster.docker_api.answers import DockerError
 
@@ -65,7 +66,7 @@ class NodeEngine:
         self._found_until = 0.0
         #: Why there is no Engine.
         self._failure = NO_ENGINE
-        self._stack = AsyncExitStack()
+        self._stack = CleanupStack()
 
     async def __aenter__(self) -> Self:
         return self

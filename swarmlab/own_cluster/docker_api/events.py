@@ -5,7 +5,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from typing import Any, Self
 
 import msgspec
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.own_cluster.docker_api.engine import NodeEngine
 from swarmlab.own_cluster.docker_api.logs import parse_time
 from swarmlab.own_cluster.docker_api.queries import filters
@@ -53,7 +54,7 @@ class EventStreams:
         self._retry = asyncio.Event()
         #: Set while the watch receives every commit, or has failed.
         self._is_settled = asyncio.Event()
-        self._stack = AsyncExitStack()
+        self._stack = CleanupStack()
 
     async def __aenter__(self) -> Self:
         group = await self._stack.enter_async_context(asyncio.TaskGroup())

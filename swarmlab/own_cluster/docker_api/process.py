@@ -8,7 +8,6 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Self
 
@@ -17,6 +16,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.edges.tls.https_context import https_context
 from swarmlab.framework.process.message_stream import Backoff, RunningProgram, keep_running
 from swarmlab.framework.process.owned_process import Program
@@ -91,7 +91,7 @@ class GatewayProcess:
         #: The server process goes on, and keeps the unix socket.
         self._has_left_server = False
         self._listening: list[socket.socket] = []
-        self._stack = AsyncExitStack()
+        self._stack = CleanupStack()
 
     @property
     def address(self) -> str:
@@ -104,7 +104,7 @@ class GatewayProcess:
         return int(self._listening[1].getsockname()[1])
 
     async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as stack:
+        async with CleanupStack() as stack:
             taken = await asyncio.to_thread(take_socket, self.path) if self._linger_seconds else None
             self._listening = [stack.enter_context(taken or bind_unix(self.path))]
             stack.callback(self._remove_socket, self.path.lstat().st_ino)

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
 from typing import Any, Self
 from weakref import WeakKeyDictionary
 
@@ -14,6 +13,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.own_cluster.docker_api import containers, local_networks, system, tables
 from swarmlab.own_cluster.docker_api.answers import DockerError, to_response
@@ -55,7 +55,7 @@ class DockerServer:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._engine = NodeEngine()
-        self._stack = AsyncExitStack()
+        self._stack = CleanupStack()
         self._events = EventStreams(client, self._engine)
         self._digest_failures: WeakKeyDictionary[asyncio.Transport, dict[str, str]] = WeakKeyDictionary()
         handlers: HandlerTable = {

@@ -8,13 +8,14 @@ import os
 import socket
 import sys
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import msgspec
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.message_stream import MessageStream
 from swarmlab.own_cluster.docker_api.process import GatewayArguments, tls_context
@@ -62,7 +63,7 @@ async def serve(arguments: GatewayArguments) -> AsyncIterator[None]:
     async with (
         Client(Path(arguments.control), CALL_SECONDS) as client,
         DockerServer(client) as server,
-        AsyncExitStack() as stack,
+        CleanupStack() as stack,
     ):
         unix = socket.socket(fileno=arguments.unix)
         if arguments.tcp is not None and arguments.tls is not None:

@@ -6,11 +6,11 @@ has no such way out: it would only pretend to run its tasks.
 
 import asyncio
 import os
-from contextlib import AsyncExitStack
 from pathlib import Path
 
 from swarmlab import api
 from swarmlab.edges.disk import make_directory
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.process.system_calls import has_pidfd
 from swarmlab.own_cluster.daemon.executors import CONTAINERS, NO_PROCESSES, set_mark
 
@@ -63,7 +63,7 @@ async def _try_engine() -> None:
     from swarmlab.edges.docker import Engine, check_engine, engine_url
 
     try:
-        async with asyncio.timeout(_ENGINE_SECONDS), AsyncExitStack() as stack:
+        async with asyncio.timeout(_ENGINE_SECONDS), CleanupStack() as stack:
             engine = Engine(await check_engine())
             stack.push_async_callback(engine.close)
             await engine.info()

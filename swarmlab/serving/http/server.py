@@ -5,7 +5,7 @@ import logging
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
 
@@ -13,6 +13,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 
 from swarmlab.edges.loop_driver import begin_serving
+from swarmlab.edges.stacked_context import CleanupStack
 
 #: Time for the answers that are under way at the end.
 SHUTDOWN_SECONDS = 1.0
@@ -88,7 +89,7 @@ async def serve_http(
     """
     runner = web.AppRunner(app, shutdown_timeout=SHUTDOWN_SECONDS, handler_cancellation=True)
     await runner.setup()
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         stack.push_async_callback(runner.cleanup)
         assert runner.server is not None
         connection = partial(HttpConnection, runner.server, respond, line_bytes)

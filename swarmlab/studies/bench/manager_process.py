@@ -4,7 +4,6 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
 from functools import cache, partial, wraps
 from pathlib import Path
 from random import Random
@@ -16,6 +15,7 @@ from swarmlab import api
 from swarmlab.control_plane.manager.controlapi import create_config
 from swarmlab.edges import log_output
 from swarmlab.edges.loop_driver import freeze_gc
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.edges.time_slice import shorten_time_slice
 from swarmlab.framework.store import Snapshot
 from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
@@ -32,7 +32,7 @@ POLL_SECONDS = 0.02
 async def run(config: DaemonConfig) -> None:
     """Run a node until standard input ends, and its tasks as long."""
     shorten_time_slice()  # This and the next call are as in a normal node process.
-    async with Daemon(config) as daemon, AsyncExitStack() as stack:
+    async with Daemon(config) as daemon, CleanupStack() as stack:
         stack.push_async_callback(daemon.kill)
         freeze_gc()
         commands = (propose_changes, wait_for_lead, wait_for_nodes, wait_for_voters, follow_tasks)

@@ -2,11 +2,11 @@
 
 import asyncio
 import time
-from contextlib import AsyncExitStack
 from typing import Any
 
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.store import Store
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.serving.http import MetricsServer, MetricsSource
@@ -52,7 +52,7 @@ async def pages_bench(
     decisions = SteadyDecisions(nodes, tasks, services, seed)
     result: dict[str, Any] = {"pages": pages, "nodes": nodes, "tasks": tasks, "services": services}
 
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         processes = await stack.enter_async_context(BenchProcesses(stack.enter_context(scratch_directory())))
         reader = await processes.start("pages", "scraper_process")
         server = await stack.enter_async_context(serve_page(decisions.scheduler.store))

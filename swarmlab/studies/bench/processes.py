@@ -6,11 +6,12 @@ import os
 import resource
 import sys
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
 from swarmlab import api
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.message_stream import MessageStream, RunningProgram
 from swarmlab.framework.process.owned_process import Program
@@ -136,7 +137,7 @@ class BenchProcesses:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._all: list[BenchProcess] = []
-        self._stack = AsyncExitStack()
+        self._stack = CleanupStack()
 
     async def __aenter__(self) -> Self:
         return self

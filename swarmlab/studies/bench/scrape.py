@@ -4,13 +4,13 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.component import derived_rng
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.serving.http import MetricsServer, MetricsSource
@@ -104,7 +104,7 @@ async def scrape_bench(
     decisions = SteadyDecisions(nodes, tasks, services, seed)
     meter = decisions.scheduler.meter
     assert meter is not None, "`metered` is True"
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         processes = await stack.enter_async_context(BenchProcesses(stack.enter_context(scratch_directory())))
         scraper = await processes.start("scraper", "scraper_process")
         source = MetricsSource(lambda: meter.collect(NOW), dict)

@@ -4,13 +4,13 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
 from typing import Any
 
 import aiohttp
 
 from swarmlab import api
 from swarmlab.edges import log_output
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.studies.bench.processes import serve_commands
 
 #: Accept header of Prometheus 3.
@@ -49,7 +49,7 @@ async def run() -> None:
         await serve_commands(scrape, open_pages, received, follow, stop_following)
 
 
-_streams = AsyncExitStack()
+_streams = CleanupStack()
 
 
 async def follow(path: str, services: list[str]) -> Mapping[str, Any]:

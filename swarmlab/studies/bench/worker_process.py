@@ -6,13 +6,13 @@ Each worker has its own certificate, connection, session, disk and simulated exe
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
 from swarmlab import api
 from swarmlab.edges import log_output
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.own_cluster.daemon.executors import choose_executor
@@ -27,7 +27,7 @@ _MAX_JOINS = 8
 async def run(folder: Path, first: int, count: int) -> None:
     """Run workers until standard input ends."""
     clock, failure_signal, join_slots = LiveClock(), FailureSignal(), asyncio.Semaphore(_MAX_JOINS)
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         executor_factory = await choose_executor("sim", stack)
         group = await stack.enter_async_context(asyncio.TaskGroup())
         stack.callback(group.create_task(failure_signal.wait(), name="alarm").cancel)

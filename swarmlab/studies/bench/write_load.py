@@ -3,13 +3,14 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Self
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.studies.bench.latency import latencies
 
 #: Share of the time for the warm-up, which is not counted.
@@ -71,7 +72,7 @@ async def measure_control_calls(socket: Path, clients: int, seconds: float) -> M
 
         return write
 
-    async with AsyncExitStack() as stack:
+    async with CleanupStack() as stack:
         connected = [await stack.enter_async_context(Client(socket)) for _ in range(clients)]
         writers = [await create_writer(client, f"control-{number}") for number, client in enumerate(connected)]
         return await measure_writers(writers, seconds)

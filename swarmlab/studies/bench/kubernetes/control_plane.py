@@ -19,7 +19,7 @@ from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, connect
 from swarmlab.edges.kubernetes.local_plane import API_SERVER, ETCD, SCHEDULER, ControlPlanePrograms, start_guard
 from swarmlab.edges.process_table import stat_of
 from swarmlab.edges.scratch import scratch_directory, socket_directory
-from swarmlab.edges.stacked_context import StackedContext
+from swarmlab.edges.stacked_context import CleanupStack, StackedContext
 from swarmlab.own_cluster.executors.task_ports import free_port
 from swarmlab.studies.bench.kubernetes.manifests import Manifest
 from swarmlab.studies.bench.process_usage import read_cpu_seconds
@@ -57,7 +57,7 @@ class BenchPlane(StackedContext):
     def __init__(self, programs: Path, objects: Iterable[Manifest]) -> None:
         self._programs = programs
         self._objects = objects
-        self._cleanup = AsyncExitStack()
+        self._cleanup = CleanupStack()
         #: {name: pid} of the started programs.
         self.pids: dict[str, int] = {}
 
