@@ -349,7 +349,7 @@ def _data(facts: ClusterFacts) -> CheckResult:
     for service, record, home in list_bound_replicas(facts.services, facts.resources):
         if home.node not in names or (service.id, record.slot) not in filled:
             continue
-        if find_longest_wait(service.spec, home, _LOST_NODE) != 0:
+        if find_longest_wait(service.spec.annotations.labels, home, _LOST_NODE) != 0:
             waiting[f"{record.service} for its {home.kind} {name_on_node(home.source, home.service)}"].append(
                 names[home.node]
             )

@@ -75,7 +75,7 @@ async def warn_of_waits(client: Client, node: api.Node, changed: api.Node) -> fr
     is_paused = api.Availability.PAUSE is changed.spec.availability is not node.spec.availability
     stopped = set()
     for service, record, home in bound:
-        longest = find_longest_wait(service.spec, home, changed)
+        longest = find_longest_wait(service.spec.annotations.labels, home, changed)
         if (service.id, record.slot) not in running or longest == 0:
             continue
         placement = service.spec.task.placement or api.Placement()

@@ -103,16 +103,16 @@ def parse_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
     return duration
 
 
-def _read_return(spec: api.ServiceSpec) -> bool | api.Duration | None:
+def _read_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
     try:
-        return parse_return(spec.annotations.labels)
+        return parse_return(labels)
     except api.InvalidSpec:
         return None  # A version without the label has stored it.
 
 
-def find_longest_wait(spec: api.ServiceSpec, home: DataHome, node: api.Node) -> api.Duration | None:
+def find_longest_wait(labels: Mapping[str, str], home: DataHome, node: api.Node) -> api.Duration | None:
     """Return how long a replica waits for its node, while that does not take it. None: without a limit."""
-    value = _read_return(spec)
+    value = _read_return(labels)
     if value is not None and not isinstance(value, bool):
         return value
     is_away = node.status.state is api.NodeState.DOWN or node.spec.availability is api.Availability.DRAIN
@@ -158,7 +158,7 @@ def find_binding_data(
     spec: api.ServiceSpec, shared: Iterable[str] = (), written: Container[str] = ()
 ) -> dict[str, bool]:
     """Return the part of `find_lasting_data` to which the replicas of a service return. `shared`: the setting."""
-    if spec.replicated is None or _read_return(spec) is False:
+    if spec.replicated is None or _read_return(spec.annotations.labels) is False:
         return {}
     shared = (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, "")))
     return find_lasting_data(spec.task, shared, written)

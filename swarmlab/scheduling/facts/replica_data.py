@@ -186,6 +186,13 @@ class ServiceData:
             written = {source for record in self._records for source in record.nodes} if only_reads else set()
             self.sources = find_binding_data(spec, read_shared_storage(view), written)
 
+    @classmethod
+    def of_task(cls, view: Snapshot, task: api.Task) -> "ServiceData | None":
+        """Return the data for the spec of a task; None if it has no mounts or no service."""
+        container = task.spec.container
+        service = view.service(task.service_id) if container is not None and container.mounts else None
+        return None if service is None else cls(view, service, replace(service.spec, task=task.spec))
+
     @cached_property
     def _records(self) -> Sequence[ReplicaData]:
         return _index_records(self._view.table(api.Resource)).by_service.get(api.name_of(self._service).lower(), ())
@@ -240,6 +247,12 @@ class ServiceData:
         """{slot: the node with its data in `common_volume`}, also of slots that a scaling has removed."""
         volume = self.common_volume
         return {each.slot: each.nodes[volume][0] for each in self._records if volume in each.nodes}
+
+    def is_used_together(self) -> bool:
+        """Return whether some replicas use `common_volume` on one node, as those of a web server may."""
+        slots = {task.slot for task in self._view.tasks_of(self._service.id) if is_live(task)}
+        nodes = [node for slot in slots if (node := self.common_nodes.get(slot))]
+        return len(set(nodes)) < len(nodes)
 
     @cached_property
     def _inherited(self) -> Mapping[int, DataHome]:

@@ -84,6 +84,10 @@ class Backlog:
             self._shapeless.discard(key)
             self._mixed.discard(key)
         tasks = self._members[key]
+        if not isinstance(key, str) and key[0] and snapshot.service(key[0]) is None:
+            while tasks:
+                name, _ = tasks.popitem()
+                del self._tasks[name], self._keys[name]
         if not tasks:
             del self._members[key]
             if not isinstance(key, str):
@@ -97,7 +101,7 @@ class Backlog:
         groups = [to_group(batch.id, batch.tasks[0], service, len(batch.tasks)) for batch in batches]
         entry = self._entries[key] = BacklogEntry(
             batches,
-            shape=None if groups[0].service and service is None else shape_of(groups),
+            shape=shape_of(groups),
             first=(-groups[0].priority, *age_key(batches[0].tasks[0])),
             last=(-groups[0].priority, *age_key(batches[-1].tasks[0])),
             is_new=not all(batch.tasks[-1].status.err for batch in batches),

@@ -12,10 +12,14 @@ from itertools import filterfalse
 from operator import itemgetter
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Group
 from swarmlab.scheduling.facts.task_states import age_key
 from swarmlab.scheduling.moves import MOVE_TO, REPLACES
-from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key
+from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key, to_group
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
 OBSERVED = "swarmlab.observed"
@@ -36,6 +40,22 @@ class TaskBatch(api.Value, frozen=True):
     #: Each needs a node without another task of its service.
     is_apart: bool = False
 
+    @classmethod
+    def of(cls, name: str, tasks: Sequence[api.Task]) -> "TaskBatch":
+        """Return the batch of these tasks."""
+        return cls(name, tuple(tasks), tuple([task.id for task in tasks]))
+
+    def to_group(self, snapshot: Snapshot) -> Group:
+        """Return the tasks as strategies get them."""
+        first = self.tasks[0]
+        service = snapshot.service(first.service_id) if first.service_id else None
+        group = to_group(self.id, first, service, len(self.tasks))
+        return replace(group, max_replicas=1) if self.is_apart else group
+
+    def to_part(self, tasks: Sequence[api.Task]) -> "TaskBatch":
+        """Return these of its tasks, with an id that no other part has."""
+        return self if len(tasks) == len(self.tasks) else self.of(f"{self.id}/{tasks[0].id}", tasks)
+
     def split(self, count: int) -> tuple["TaskBatch", "TaskBatch"]:
         """Return the oldest `count` tasks, and the others."""
         return (
@@ -45,8 +65,7 @@ class TaskBatch(api.Value, frozen=True):
 
     def without(self, names: Container[api.TaskId]) -> "TaskBatch":
         """Return the batch without these tasks."""
-        tasks = tuple(task for task in self.tasks if task.id not in names)
-        return TaskBatch(self.id, tasks, tuple(task.id for task in tasks))
+        return self.of(self.id, [task for task in self.tasks if task.id not in names])
 
 
 class PendingTasks:
@@ -97,8 +116,8 @@ class PendingTasks:
         """Return the number of tasks that were pending after the last round, or a few more."""
         return len(self._codes)
 
-    def for_round(self, only: Iterable[api.TaskId] | None = None) -> "RoundTasks":
-        """Return the tasks, or `only` these, as one round decides about them."""
+    def for_round(self, only: Iterable[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> "RoundTasks":
+        """Return the tasks of a round, or `only` these. Drop those whose service `snapshot` lacks."""
         for task_id in [*filterfalse(self.tasks.__contains__, self._codes)]:
             del self._codes[task_id]
         unassigned: list[api.Task] = []
@@ -122,8 +141,15 @@ class PendingTasks:
                 if labels and REPLACES in labels:
                     successors.add(task.id)
         return RoundTasks(
-            to_batches(group_tasks(unassigned)), to_batches(group_tasks(preassigned)), moving, ending, successors
+            self._to_batches(unassigned, snapshot), self._to_batches(preassigned, snapshot), moving, ending, successors
         )
+
+    def _to_batches(self, tasks: Sequence[api.Task], snapshot: Snapshot | None) -> list[TaskBatch]:
+        groups = group_tasks(tasks)
+        for key in [key for key in groups if key[0] and snapshot is not None and snapshot.service(key[0]) is None]:
+            for task in groups.pop(key):
+                self.remove(task.id)
+        return to_batches(groups)
 
 
 class RoundTasks(NamedTuple):
@@ -151,7 +177,7 @@ def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
     return [batch for _, batch in aged_batches]
 
 
-def group_tasks(tasks: Sequence[api.Task]) -> Mapping[Key, list[api.Task]]:
+def group_tasks(tasks: Sequence[api.Task]) -> dict[Key, list[api.Task]]:
     """Return the tasks, which are sorted by id, in groups of equal ones, each oldest first.
 
     The result is that of this loop, without its two calls for each task (`swarmlab bench scheduler`):

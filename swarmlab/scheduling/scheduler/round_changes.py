@@ -1,9 +1,9 @@
 """Turns the decisions of a scheduling round into changes of tasks, events and stored reasons."""
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import chain, groupby
-from typing import Any
+from itertools import chain, cycle, groupby
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from swarmlab.plugin import (
     split_device_request,
 )
 from swarmlab.scheduling.facts.task_states import UNCHECKED
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import choose_units, held_units, merge_holdings
 from swarmlab.scheduling.scheduler.columns.devices import DeviceChoice
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
@@ -40,12 +41,24 @@ from swarmlab.scheduling.scheduler.pods.pod_batches import merge_steps
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 ASSIGNED = "scheduler assigned task to node"
+ENDED = "task was stopped before it had a node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
 #: Most tasks of jobs that change in one commit. If only a part of a gang has changed, the queue stops that part.
 MOST_TOGETHER = 100
 
-#: Receives a group, its tasks that get a node, and these nodes.
-OnAssigned = Callable[[Group, Sequence[api.Task], Sequence[api.NodeId]], None]
+
+class StaysPending(NamedTuple):
+    """Tasks without a node, oldest first. `reasons` has one for each, or one for all."""
+
+    group: Group
+    tasks: Sequence[api.Task]
+    reasons: Sequence[api.Reason]
+    shortages: tuple[api.Shortage, ...]
+    strategy: Strategy | None = None
+
+    def list_codes(self) -> Iterator[tuple[api.TaskId, api.ReasonCode]]:
+        """Yield each task with the code of its reason."""
+        return zip([task.id for task in self.tasks], cycle([reason.code for reason in self.reasons]))
 
 
 class RoundChanges:
@@ -71,25 +84,49 @@ class RoundChanges:
         self.confirmed = replace(self.assigned, message=CONFIRMED)
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
-        self._subscribers: list[OnAssigned] = []
+        #: The tasks of each assignment, and their nodes.
+        self.placed: list[tuple[Sequence[api.TaskId], Sequence[api.NodeId]]] = []
+        #: {task that cannot return to its data: that node, and why not}
+        self.displaced: dict[api.TaskId, tuple[api.NodeId, str]] = {}
 
     @property
     def records_reasons(self) -> bool:
         """Whether the reasons of decisions are stored."""
         return self._history is not None
 
-    def subscribe(self, on_assigned: OnAssigned) -> None:
-        """Register a callback for all later assignments."""
-        self._subscribers.append(on_assigned)
-
     def to_changes(self) -> api.Changes:
         """Return the decisions as changes of the store."""
         return api.Changes(tuple(self.actions), tuple(self.assignments))
 
-    def count_on_nodes(self, tasks: Iterable[tuple[Group, int]], count: int) -> None:
-        """Let a task of each group count at its place, without an assignment. A `count` of -1 reverts that."""
-        for group, place in tasks:
-            self.view = self.view.after(Placement(group.id, np.array([place]), np.array([count])))
+    def end_tasks(self, tasks: Iterable[api.Task]) -> None:
+        """End tasks that never had a node: no agent does it, and a stop-first update waits for it."""
+        for task in tasks:
+            status = api.TaskStatus(state=api.TaskState.SHUTDOWN, timestamp=self._now, message=ENDED)
+            self.actions.append((api.Update(replace(task, status=status)),))
+            self.records.append(Record("ended", {"task": task.id, "service": task.service_annotations.name}))
+
+    def stop_tasks(self, tasks: Iterable[api.Task]) -> None:
+        """Shut down running tasks."""
+        self.actions += [(api.Update(replace(task, desired_state=api.TaskState.SHUTDOWN)),) for task in tasks]
+
+    def drop_move(self, task: api.Task, why: str) -> None:
+        """Remove the new task of a move."""
+        status = replace(task.status, timestamp=self._now, err=f"move dropped: {why}")
+        self.actions.append((api.Update(replace(task, desired_state=api.TaskState.REMOVE, status=status)),))
+        self.records.append(Record("move-dropped", {**_move_fields(task), "why": why}))
+
+    def assign_given(self, group: Group, batch: TaskBatch, places: Mapping[api.TaskId, int]) -> None:
+        """Assign some tasks of the batch, in its order, to nodes that no strategy has chosen."""
+        first, nodes = batch.tasks[0], np.fromiter(places.values(), np.int64)
+        placement = Placement.of(group.id, np.bincount(nodes))
+        placed = TaskBatch.of(batch.id, [task for task in batch.tasks if task.id in places])
+        self.assign(group, placement, placed, nodes, self.confirmed if first.node_id else self.assigned, None)
+        if first.node_id:
+            self.add_record("confirmed", group, None, placement, len(batch.tasks) - len(places))
+        elif MOVE_TO in first.annotations.labels:
+            self.records.append(Record("move-placed", _move_fields(first)))
+        else:
+            self.add_record("placed", group, None, placement, 0)
 
     @contextmanager
     def refusing(
@@ -201,8 +238,9 @@ class RoundChanges:
             self.records.append(
                 Record("placed-without-rule", {"service": group.service_name, "plugins": missing, "tasks": len(tasks)})
             )
-        for on_assigned in self._subscribers:
-            on_assigned(group, tasks, nodes)
+        self.placed.append((names, nodes))
+        if self.displaced:
+            self._record_left_data(group, tasks, nodes)
         if missing or group.reservation.generic or devices or (group.job and group.service):
             # Devices are listed node by node, so the tasks take the same order.
             order = sorted(range(len(tasks)), key=places.__getitem__) if devices else range(len(tasks))
@@ -213,6 +251,15 @@ class RoundChanges:
             self.assignments.append(api.TaskAssignments(tasks, nodes, status))
         if self._host.hooks.observers:
             self._add_decision(group, strategy, placed=tuple(sorted(zip(names, nodes, strict=True))))
+
+    def _record_left_data(self, group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:
+        for task, to in zip(tasks, nodes, strict=True):
+            home, why = self.displaced.get(task.id, (to, ""))
+            if home != to:
+                node = self.view.snapshot.node(home)
+                fields = {"service": group.service_name, "slot": task.slot, "task": task.id, "to": to, "node": home}
+                fields |= {"hostname": api.node_name(node) if node else "", "why": why}
+                self.records.append(Record("data-left-behind", fields))
 
     def _assign_one(
         self,
@@ -255,15 +302,9 @@ class RoundChanges:
                     discrete_resource_spec=api.DiscreteGenericResource(families[family][row], depth)
                 )
 
-    def leave_pending(
-        self,
-        group: Group,
-        tasks: Sequence[api.Task],
-        texts: Iterable[str],
-        found: tuple[api.Shortage, ...],
-        strategy: Strategy | None,
-    ) -> None:
-        """Leave tasks pending, oldest first, each with its reason. A task that has this reason is not written."""
+    def leave_pending(self, pending: StaysPending) -> None:
+        """Store the reasons of pending tasks. A task that has its reason is not written."""
+        group, tasks, reasons, found, strategy = pending
         if self._history is None and tasks[-1].status.err:
             return  # If the youngest task has a reason, all have one.
         if self._history is not None:
@@ -281,7 +322,7 @@ class RoundChanges:
             self._history.add(LazyDecisionRecord(record), [task.id for task in tasks])
         changed = [
             (task, text)
-            for task, text in zip(tasks, texts, strict=False)
+            for task, text in zip(tasks, cycle(map(str, reasons)))
             if task.status.err != text and (self._history is not None or not task.status.err)
         ]
         for task, text in changed:
@@ -325,6 +366,12 @@ class RoundChanges:
                 **result,
             )
         )
+
+
+def _move_fields(new: api.Task) -> dict[str, str]:
+    labels = new.annotations.labels
+    fields = {"service": new.service_annotations.name, "task": labels.get(MOVE_FROM, ""), "new_task": new.id}
+    return fields | {"to": labels[MOVE_TO], "reason": labels.get(MOVE_REASON, "")}
 
 
 def _with_label(task: api.Task, key: str, value: str) -> api.Task:

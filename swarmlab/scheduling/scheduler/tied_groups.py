@@ -94,6 +94,21 @@ def sort_rivals(
     return [*ordered.values()]
 
 
+def find_smaller_rivals(
+    fixed: Sequence[Group], free: Sequence[Group], view: ClusterView, *, has_gangs: bool
+) -> tuple[set[str], set[str]]:
+    """Return the ids of the `free` groups that go before a rival with `fixed` nodes, and those of these rivals."""
+    smaller, larger = set[str](), set[str]()
+    for group in fixed:
+        ordered = sort_rivals([group, *free], {}, view)
+        if before := ordered[: ordered.index(group)]:
+            # Those that go before a smaller rival, or with it, keep their turn.
+            is_tied = has_gangs or find_followers(free, view)
+            before = [*before, *(each for each in free if is_tied or each.priority > group.priority)]
+            smaller, larger = smaller.union(each.id for each in before), larger | {group.id}
+    return smaller, larger
+
+
 def leave_room(
     room: Ints, partner: Group, followers: Sequence[FollowingGroup], view: ClusterView, table: BranchNodeTable
 ) -> Ints:

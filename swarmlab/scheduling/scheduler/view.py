@@ -280,8 +280,10 @@ class SchedulerView(PlacementRules):
         table = table.with_released(released) if released else table
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
-    def with_rooms(self, rooms: Iterable[NodeRoom], sign: int) -> "SchedulerView":
+    def with_rooms(self, rooms: Sequence[NodeRoom], sign: int) -> "SchedulerView":
         """Return the branch in which the rooms are free (1), or used again (-1)."""
+        if not rooms:
+            return self
         table = self.table
         for room in rooms:
             table = table.with_room(room, sign)

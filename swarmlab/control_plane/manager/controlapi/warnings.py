@@ -143,7 +143,7 @@ def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, boun
     """Return why a new task of the slot would wait for the node with its data; empty if it would not."""
     home, name = bound.find_home(slot), spec.annotations.name
     node = view.node(home.node) if home is not None else None
-    if home is None or node is None or find_longest_wait(spec, home, node) == 0:
+    if home is None or node is None or find_longest_wait(spec.annotations.labels, home, node) == 0:
         return ""
     if unready := describe_unready(node):
         why = f"is {unready}"

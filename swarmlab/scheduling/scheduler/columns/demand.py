@@ -216,6 +216,11 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
     return replace(group, job=job_of(first), user=user, queue=queue, priority=priority)
 
 
+def list_stopping(tasks: Iterable[api.Task]) -> list[api.TaskId]:
+    """Return the tasks that are to stop, and still hold their room."""
+    return [task.id for task in tasks if occupies_node(task) and not is_active(task)]
+
+
 class NodeRoom(NamedTuple):
     """CPUs, memory and host ports on one node."""
 

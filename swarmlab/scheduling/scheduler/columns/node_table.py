@@ -71,8 +71,8 @@ class BaseColumns:
         if self.unreserved.tobytes() == self.tasks.tobytes():
             self.unreserved = self.tasks
         self.ready: Flags = self.ordered(columns.ready)
-        self.suspect = self._to_flags(columns.losses.find_suspects(now))
-        self.on_hold = self._to_flags(columns.on_hold)
+        self.suspect = self.to_flags(columns.losses.find_suspects(now))
+        self.on_hold = self.to_flags(columns.on_hold)
         #: Masks and other values that are computed once for all groups; see `cached`.
         self._cache = columns.node_cache()
         totals = columns.generic_total
@@ -133,7 +133,7 @@ class BaseColumns:
         """Let these nodes accept tasks, too, in a view that nothing has read yet."""
         self.ready, self._cache = read_only(self.ready | nodes), {}
 
-    def _to_flags(self, nodes: Iterable[api.NodeId]) -> Flags:
+    def to_flags(self, nodes: Iterable[api.NodeId]) -> Flags:
         """Return the column that is True for those of the nodes that exist."""
         flags = np.zeros(self.n, np.bool_)
         for node in nodes:

@@ -1,0 +1,150 @@
+"""Assigns the tasks of a step: checks their given nodes, or calls the strategies."""
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, read_only
+from swarmlab.plugin.hosting.round_pause import RoundPause
+from swarmlab.scheduling.facts.data_nodes import DATA, name_on_node
+from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.moves import MOVE_AHEAD
+from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
+from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
+from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
+from swarmlab.scheduling.scheduler.round_changes import RoundChanges
+from swarmlab.scheduling.scheduler.steps import RoundStep, Stage
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+_AFTER, _APART = " after ", "/apart"
+
+
+class UnplacedTasks(NamedTuple):
+    """Tasks of a group that a step has left without a node."""
+
+    group: Group
+    batch: TaskBatch
+    strategy: Strategy | None = None
+    #: Why they were taken out of the plan, if they were: their gang, their job or a volume.
+    shortage: api.Shortage | None = None
+
+
+class StepPlacer:
+    """Each method returns the tasks that are left. `put_off`: `deferred` of the recorded round, in a replay."""
+
+    def __init__(self, changes: RoundChanges, host: Host, put_off: Collection[str]) -> None:
+        #: Ids of the groups that a later round decides. "ID after N": all but its first N tasks.
+        self.deferred: list[str] = []
+        #: The delays after which strategies can decide about them.
+        self.delays: list[api.Duration] = []
+        deadlines = host.caller.deadlines
+        self.pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
+        self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
+        self._put_off = {name: int(count or 0) for name, _, count in (each.partition(_AFTER) for each in put_off)}
+        self._searching, self._awaits_search = set[Strategy](), False
+
+    def check(self, step: RoundStep) -> list[UnplacedTasks]:
+        """Assign each task to its given node, if that takes it."""
+        [batch], view, taken = step.batches, self._changes.view, Counter[int]()
+        group, places = view.register_group(batch.to_group(self._snapshot)), dict[api.TaskId, int]()
+        for task in batch.tasks:
+            if (place := view.nodes.index(step.nodes[task.id])) is None:
+                continue
+            if step.stage is Stage.DATA:
+                fits = not (step.returns[task.id].needs_gang or any(each.mask[place] for each in view.refusals(group)))
+            elif step.stage is Stage.MOVES:
+                fits = view.takes_move(group, place, goes_ahead=MOVE_AHEAD in task.annotations.labels)
+            else:
+                fits = view.capacity(group)[place] > taken[place]
+            if fits:
+                places[task.id], taken[place] = place, taken[place] + 1
+        if places:
+            self._changes.assign_given(group, batch, places)
+        return [UnplacedTasks(group, batch.without(places))] if len(places) < len(batch.tasks) else []
+
+    def plan(self, step: RoundStep) -> list[UnplacedTasks]:
+        """Have the strategies place the tasks. Replicas with a common volume get a node each, while there are any."""
+        batches, closed = list[TaskBatch](), dict[str, list[Refusals]]()
+        for batch in step.batches:
+            if bound := step.returns.get(batch.names[0]):
+                others = ~self._changes.view.table.base.to_flags([bound.home.node])
+                closed[batch.id] = [Refusals(read_only(others), f"without its {bound.home.text}", plugin=DATA)]
+            elif (data := ServiceData.of_task(self._snapshot, batch.tasks[0])) and data.may_meet:
+                batch = replace(batch, id=batch.id + _APART, is_apart=True)
+                volume = f"volume {name_on_node(data.common_volume, data.name)} of another replica"
+                taken = self._changes.view.table.base.to_flags(data.common_nodes.values())
+                closed[batch.id] = [Refusals(taken, volume, plugin=DATA)]
+            batches.append(batch)
+        if not closed:
+            return self._call_strategies(step.stage, batches)
+        with self._changes.refusing([], closed):
+            left = self._call_strategies(step.stage, batches)
+            volumes = {each.batch.id: closed[each.batch.id][0].reason for each in left if each.batch.is_apart}
+            return self._share_volumes(step.stage, left, volumes) if volumes else left
+
+    def _share_volumes(self, stage: Stage, left: list[UnplacedTasks], volumes: dict[str, str]) -> list[UnplacedTasks]:
+        """Let new replicas share a volume. One that has left its data does so only if others do."""
+        view, displaced = self._changes.view, self._changes.displaced
+        final, again, sharing = [each for each in left if not (each.shortage or each.batch.is_apart)], [], []
+        for group, batch, _, shortage in (each for each in left if each.shortage or each.batch.is_apart):
+            if not batch.is_apart:
+                again.append(batch)
+                continue
+            # A gang that has failed is planned again as a whole, with as many tasks apart as there are such nodes.
+            apart, rest = batch.split(view.total_room(group) if shortage else 0)
+            rest = replace(rest, id=rest.id.removesuffix(_APART), is_apart=False)
+            if waiting := [TaskBatch.of(rest.id, [task]) for task in rest.tasks if task.id in displaced]:
+                group, data = rest.to_group(self._snapshot), ServiceData.of_task(self._snapshot, rest.tasks[0])
+                if view.capacity(group).any() and not (data and data.is_used_together()):
+                    why, rest = api.Shortage(DATA, volumes[batch.id], 0), rest.without(displaced)
+                    final += [UnplacedTasks(group, one, None, why) for one in waiting]
+            again.append(apart)
+            sharing.append(rest)
+        return final + self._call_strategies(stage, [*again, *sharing])
+
+    def _call_strategies(self, stage: Stage, batches: Sequence[TaskBatch]) -> list[UnplacedTasks]:
+        changes, host = self._changes, self._host
+        if self._put_off:
+            batches = [batch.split(self._put_off.get(batch.id, len(batch.tasks)))[0] for batch in batches]
+        left = {batch.id: batch for batch in batches if batch.tasks}
+        groups = {name: changes.view.register_group(batch.to_group(self._snapshot)) for name, batch in left.items()}
+        requested = sorted(groups.values(), key=lambda group: -group.priority)
+        if changes.view.real_time and stage in (Stage.EVICTED, Stage.NEW):
+            requested = self._search(requested)
+        if not requested:
+            return []
+        # Only the last MAX_RECORDS groups: the history would drop earlier records.
+        recorded = {group.id for group in requested[-MAX_RECORDS:]} if changes.records_reasons else set[str]()
+
+        def note(view: SchedulerView, placement: Placement) -> LazyDecisionRecord | None:
+            if placement.group not in recorded:
+                return None
+            group = view.to_offered(groups[placement.group])
+            strategy = host.registry.select(group).strategy
+            return host.caller.run_untimed(lambda: record_placement(view, group, placement, host, strategy))
+
+        pause = None if stage is Stage.SMALLER_RIVALS else self.pause  # The global service would take their nodes.
+        with changes.view.observing(note):
+            parts, held = plan_with_gangs(requested, changes.view, host, pause)
+            changes.assign_plans(parts, groups, left, recorded)
+        for name in sorted(pause.stopped.intersection(groups)) if pause else ():
+            placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
+            self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
+        unplaced = ((group, part.strategy) for part in parts for group in part.groups if left[group.id].tasks)
+        return [UnplacedTasks(group, left[group.id], strategy, held.get(group.id)) for group, strategy in unplaced]
+
+    def _search(self, groups: list[Group]) -> list[Group]:
+        """Return the groups that are placed now. If a whole step waits for a background search, later ones do."""
+        if self._awaits_search:
+            self.deferred += [group.id for group in groups]
+            return []
+        later = self._host.think(groups, self._changes.view, self._searching)
+        if waiting := set(later.groups):
+            self.deferred += later.groups
+            self.delays.append(later.after)
+            groups = [group for group in groups if group.id not in waiting]
+            self._awaits_search = not groups
+        return groups

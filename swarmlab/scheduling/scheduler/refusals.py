@@ -1,0 +1,192 @@
+"""What follows for tasks that a step has left without a node. The results are values, and the round applies them."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.plugin import Group, Placement
+from swarmlab.scheduling.facts.data_nodes import (
+    DATA,
+    WAITS_FOR,
+    WAITS_FOR_PLACE,
+    WAITS_FOR_ROOM,
+    describe_unready,
+    find_longest_wait,
+)
+from swarmlab.scheduling.facts.task_states import created_at
+from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
+from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group
+from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
+from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason, refusal_reason, refusal_texts
+from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage
+from swarmlab.scheduling.scheduler.placer import UnplacedTasks
+from swarmlab.scheduling.scheduler.round_changes import StaysPending
+from swarmlab.scheduling.scheduler.steps import DataReturn, RoundStep, Stage
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
+RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
+
+
+class TriesLater(NamedTuple):
+    """Another round is needed at this time; None: soon."""
+
+    at: api.Instant | None
+
+
+class GivesUp(NamedTuple):
+    """The task no longer waits for its given node: a move is dropped, and a replica leaves its data."""
+
+    task: api.Task
+    why: str
+
+
+class NeedsStop(NamedTuple):
+    """No node takes a stop-first successor while `old` runs. `place`: the only one that it may get."""
+
+    old: api.Task
+    group: Group
+    place: int | None
+
+
+#: A `DataReturn` goes on to `Stage.JOINT`.
+RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | NeedsStop
+
+
+class RefusalRules(NamedTuple):
+    """The state after a step. `closed` is the view before it, with all claims."""
+
+    step: RoundStep
+    view: SchedulerView
+    closed: SchedulerView
+    predecessors: Mapping[api.TaskId, api.Task]
+
+    def judge(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
+        """Yield what follows for these tasks."""
+        group, first, bound = unplaced.group, unplaced.batch.tasks[0], self.step.returns.get(unplaced.batch.names[0])
+        if bound and self.step.stage is Stage.DATA:
+            yield from self._judge_return(group, bound)
+        elif bound and bound.reason:
+            yield _waits_for_data(bound.to_batch().to_group(self.view.snapshot), first, bound.reason)
+        elif unplaced.shortage and unplaced.shortage.filter == DATA:
+            yield _waits_for_data(group, first, api.Reason(DATA, WAITS_FOR_ROOM + unplaced.shortage.text))
+        elif self.step.stage is Stage.MOVES:
+            yield self._judge_move(group, first)
+        elif self.step.nodes:
+            yield from self._judge_preassigned(group, unplaced.batch.tasks)
+        else:
+            yield from self._judge_plan(unplaced)
+
+    def _judge_plan(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
+        (group, batch, strategy, shortage), view = unplaced, self.view
+        shortages = count_shortages(view.refusals(group))
+        if shortage is None and group.job and 0 < (room := view.total_room(group)) < group.count:
+            shortage = job_shortage(group.job, room, group.count)
+        code: api.PendingCode | None = GANG if shortage else None
+        if shortage is None and strategy and view.capacity(group).any():
+            shortage, code = api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), "strategy"
+        shortages = (shortage, *shortages) if shortage else shortages
+        yield StaysPending(group, batch.tasks, [pending_reason(shortages, code)], shortages, strategy)
+        if self.step.stage in REPLACING and not view.capacity(group).any():
+            yield from (stop for task in batch.tasks for stop in self._find_stop(task, group, None))
+
+    def _judge_preassigned(self, group: Group, tasks: Sequence[api.Task]) -> Iterator[RefusalOutcome]:
+        refusals, waiting, reasons = self.view.refusals(group), [], []
+        for task in tasks:
+            if (place := self.view.nodes.index(task.node_id)) is not None:  # Otherwise the task is gone soon, too.
+                waiting.append(task)
+                reasons.append(refusal_reason(refusals, place))
+                yield from self._find_stop(task, group, place)
+        if waiting:
+            yield StaysPending(group, waiting, reasons, count_shortages(refusals))
+
+    def _judge_move(self, group: Group, new: api.Task) -> RefusalOutcome:
+        view, to = self.view, self.step.nodes[new.id]
+        if (place := view.nodes.index(to)) is None:
+            return GivesUp(new, "the node is gone")
+        if MOVE_RELEASES in new.annotations.labels:  # It waits for others to leave its target; see `Move.releases`.
+            old = view.snapshot.task(predecessor_of(new))  # With a short history, it is removed once it has stopped.
+            since = (new.meta.created_at if old is None else old.meta.updated_at) or api.Instant(0)
+            present = filter(occupies_node, view.snapshot.tasks_on(to))
+            is_freed = any(task.id in view.replaced_tasks or not is_active(task) for task in present)
+            if is_freed or (old is not None and occupies_node(old)) or view.now < api.after(since, RELEASE_TIMEOUT):
+                return TriesLater(None)
+        return GivesUp(new, str(refusal_reason(view.refusals(group), place)))
+
+    def _judge_return(self, group: Group, bound: DataReturn) -> Iterator[RefusalOutcome]:
+        view, task, home, old = self.view, bound.task, bound.home, self.predecessors.get(bound.task.id)
+        node, place = view.snapshot.node(home.node), view.nodes.index(home.node)
+        if node is None or place is None:
+            yield GivesUp(task, "its data was given up")
+            return
+        refusals = [each for each in view.refusals(group) if each.mask[place]]
+        will_take = _will_take(self.closed, group, node, place)
+        texts = "; ".join(refusal_texts(group, view.table, refusals, place).values())
+        state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
+        text = f"{WAITS_FOR}its {home.text} on {api.node_name(node)}, which {state}"
+        # A replica that the operator has sent to this node runs on until that takes it.
+        if refusals and (old is None or old.node_id == home.node):
+            if old and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
+                yield _waits_for_data(group, task, api.Reason(DATA, WAITS_FOR_PLACE))
+                return
+            longest = find_longest_wait(group.labels, home, node)
+            if longest is not None and view.now < (end := api.after(created_at(task), longest)):
+                yield TriesLater(end)
+                text += f", for at most {api.format_duration(longest)}"
+            elif longest is not None and not will_take:
+                yield GivesUp(task, str(refusal_reason(refusals, place)))
+                return
+        if all(each.kind == "partner" for each in refusals) and (bound.needs_gang or old is None):
+            yield bound._replace(reason=api.Reason(DATA, text) if refusals else None)
+            yield Claim(task, to_held_group(view, group), place, "joint")
+            return
+        yield _waits_for_data(group, task, api.Reason(DATA, text))
+        yield from self._find_stop(task, group, place)
+        if old is None and is_large_enough(view, place, [task]) and all(each.kind != "node" for each in refusals):
+            # The node may take it one day, so the room that other tasks free is kept for it.
+            yield Claim(task, to_held_group(view, group), place, "held", is_borrowable=not will_take)
+
+    def _find_stop(self, task: api.Task, group: Group, place: int | None) -> Iterator[NeedsStop]:
+        if task.id in self.predecessors and is_stop_first(task):
+            yield NeedsStop(self.predecessors[task.id], group, place)
+
+
+def find_tasks_to_stop(view: SchedulerView, blocked: Sequence[NeedsStop]) -> list[api.Task]:
+    """Return the predecessors whose successors all fit afterwards: they need their devices, or exchange nodes."""
+    while blocked:
+        branch, fitting = view.without_tasks(each.old.id for each in blocked), []
+        for each in blocked:
+            room = branch.capacity(branch.register_group(each.group))
+            place = int(room.argmax()) if each.place is None else each.place
+            if room[place] > 0:
+                branch = branch.after(Placement(each.group.id, np.array([place]), np.ones(1, np.int64)))
+                fitting.append(each)
+        if len(fitting) == len(blocked):
+            break
+        blocked = fitting
+    return [each.old for each in blocked]
+
+
+def _waits_for_data(group: Group, task: api.Task, reason: api.Reason) -> StaysPending:
+    return StaysPending(group, [task], [reason], (api.Shortage(DATA, str(reason), 0),))
+
+
+def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -> bool:
+    """Return whether the node takes the group once this task has stopped."""
+    gone = [old.id, *list_stopping(view.snapshot.tasks_on(old.node_id))]
+    return not any(each.mask[place] for each in view.without_tasks(gone).refusals(group))
+
+
+def _will_take(view: SchedulerView, group: Group, node: api.Node, place: int) -> bool:
+    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
+    stopping = list_stopping(view.snapshot.tasks_on(node.id))
+    is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
+    may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
+    if not (stopping or may_be_ready):
+        return False
+    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
+    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
+    passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
+    return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])

@@ -1,0 +1,190 @@
+"""The order of a scheduling round: tasks with the least choice come first. Nothing here changes the view."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from enum import IntEnum, auto
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.plugin import Group, Host
+from swarmlab.scheduling.facts.constraint import meets_constraints
+from swarmlab.scheduling.facts.data_nodes import DATA, DataHome, waits_for_data
+from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
+from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
+from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping, occupies_node
+from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
+from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: Beginning of the id of a group whose only task returns to its data.
+RETURN_GROUP = f"{DATA}:"
+
+
+class Stage(IntEnum):
+    """The kinds of steps, in their order."""
+
+    DATA = auto()  # A replica returns to its local data.
+    GLOBAL = auto()  # Tasks that have their node already.
+    IN_PLACE = auto()  # A successor that may take the node of its predecessor.
+    EVICTED = auto()  # The other successors, and new tasks with a higher priority.
+    JOINT = auto()  # Replicas that return to their data only with their gang or their partners.
+    SMALLER_RIVALS = auto()  # New tasks that would find no node after a global service with anti-affinity to them.
+    LARGER_GLOBAL = auto()  # That global service.
+    NEW = auto()  # All others that may take any node.
+    MOVES = auto()  # The new task of a move, which can be dropped.
+
+
+class DataReturn(NamedTuple):
+    """A task with local data."""
+
+    task: api.Task
+    home: DataHome
+    needs_gang: bool
+    #: Set if it lacks only its partners.
+    reason: api.Reason | None = None
+
+    def to_batch(self, suffix: str = "") -> TaskBatch:
+        """Return the task as a batch of its own."""
+        return TaskBatch.of(f"{RETURN_GROUP}{self.task.id}{suffix}", [self.task])
+
+
+class RoundStep(NamedTuple):
+    """Tasks that are decided together. A strategy gets all batches in one call."""
+
+    stage: Stage
+    batches: Sequence[TaskBatch]
+    #: If given, no strategy is called, and these nodes are only checked.
+    nodes: Mapping[api.TaskId, api.NodeId] = {}
+    #: These tasks may only get the node with their data.
+    returns: Mapping[api.TaskId, DataReturn] = {}
+
+
+class StepQueue:
+    """Yields the steps of a round. `predecessors`: {successor: the task that still runs in its slot}."""
+
+    def __init__(
+        self, tasks: RoundTasks, view: SchedulerView, host: Host, predecessors: Mapping[api.TaskId, api.Task]
+    ) -> None:
+        self._tasks, self._view, self._snapshot, self._host = tasks, view, view.snapshot, host
+        self._predecessors = predecessors
+        #: The unassigned tasks that no step has yet.
+        self._rest = tasks.unassigned
+        if host.hooks.queues:
+            self._take(lambda batch: bool(job_of(batch.tasks[0])) or batch.tasks[0].job_iteration is not None)
+        self._with_gang = {name for batch in self._rest if host.hooks.gangs for name in self._list_gang_tasks(batch)}
+        #: The tasks that are bound to their data, and those of them for `Stage.JOINT`. A refusal may change both.
+        self.returns = {each.task.id: each for each in self._find_returns()}
+        self.joint: dict[api.TaskId, DataReturn] = {}
+
+    def __iter__(self) -> Iterator[RoundStep]:
+        preassigned, smaller, larger = self._tasks.preassigned, set[str](), set[str]()
+        if preassigned and self._view.has_rivals:
+            fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
+            smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
+        for each in sorted(self.returns.values(), key=self._rank_return, reverse=True):
+            yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
+        yield from (_to_confirmation(Stage.GLOBAL, batch) for batch in preassigned if batch.id not in larger)
+        in_place, evicted = self._take_successors()
+        joint = self._take_joint()
+        yield from (RoundStep(Stage.IN_PLACE, [one]) for one in sorted(in_place, key=self._rank))
+        yield from (RoundStep(Stage.EVICTED, batches) for batches in self._join_evicted(evicted))
+        if joint:
+            yield RoundStep(Stage.JOINT, joint, returns=self.joint)
+        if smaller:
+            yield RoundStep(Stage.SMALLER_RIVALS, self._take(lambda batch: batch.id in smaller))
+        yield from (_to_confirmation(Stage.LARGER_GLOBAL, batch) for batch in preassigned if batch.id in larger)
+        yield RoundStep(Stage.NEW, self._rest)
+        for task in self._tasks.moving:
+            target = api.NodeId(task.annotations.labels[MOVE_TO])
+            yield RoundStep(Stage.MOVES, [TaskBatch.of(f"move:{task.id}", [task])], {task.id: target})
+
+    def _take(self, is_wanted: Callable[[TaskBatch], bool]) -> list[TaskBatch]:
+        taken = {batch.id: batch for batch in self._rest if is_wanted(batch)}
+        self._rest = [batch for batch in self._rest if batch.id not in taken]
+        return [*taken.values()]
+
+    def _to_group(self, batch: TaskBatch) -> Group:
+        return self._view.register_group(batch.to_group(self._snapshot))
+
+    def _rank(self, batch: TaskBatch) -> int:
+        return -batch.to_group(self._snapshot).priority
+
+    def _find_gang(self, batch: TaskBatch) -> str:
+        return self._host.gang(self._to_group(batch)) if self._host.hooks.gangs else ""
+
+    def _find_returns(self) -> Iterator[DataReturn]:
+        for batch in self._rest:
+            if data := ServiceData.of_task(self._snapshot, batch.tasks[0]):
+                homes = ((task, data.find_home(task.slot)) for task in batch.tasks)
+                yield from (DataReturn(task, home, task.id in self._with_gang) for task, home in homes if home)
+
+    def _rank_return(self, each: DataReturn) -> tuple[int, ...]:
+        """Return a key that is largest for the replica that was on its node last. It gets back its place there."""
+        slot = tasks_at(self._snapshot, SlotKey(each.task.service_id, each.task.slot))
+        last = max((task.meta.updated_at or 0 for task in slot if task.node_id == each.home.node), default=0)
+        return -self._rank(each.to_batch()), last, created_at(each.task)
+
+    def _list_gang_tasks(self, batch: TaskBatch) -> Sequence[api.TaskId]:
+        """Return the tasks that are planned with their gang: successors only if not all fit in place of the old."""
+        if not self._find_gang(batch):
+            return ()
+        if old := [self._predecessors[name].id for name in batch.names if name in self._predecessors]:
+            old += list_stopping(self._snapshot.tasks_of(batch.tasks[0].service_id))
+            wanted = sum(task.id in self._predecessors or not waits_for_data(task) for task in batch.tasks)
+            if self._view.without_tasks(old).total_room(self._to_group(batch)) >= wanted:
+                return batch.without(self._predecessors).names
+        return batch.names
+
+    def _take_successors(self) -> tuple[list[TaskBatch], list[tuple[TaskBatch, api.Task]]]:
+        """Return those that may stay on their nodes, and the others with their batches. Drop the bound tasks."""
+        free = self._tasks.successors - self.returns.keys() - self._with_gang
+        in_place, evicted = list[TaskBatch](), list[tuple[TaskBatch, api.Task]]()
+        for batch in self._rest if free else ():
+            for task in (each for each in batch.tasks if each.id in free):
+                old = self._snapshot.task(predecessor_of(task))
+                node = self._snapshot.node(old.node_id) if old is not None and occupies_node(old) else None
+                if node is not None and api.node_takes_tasks(node) and meets_constraints(task.spec, node):
+                    in_place.append(batch.to_part([task]))
+                else:
+                    evicted.append((batch, task))
+        if taken := free | self.returns.keys():
+            self._rest = [rest for batch in self._rest if (rest := batch.without(taken)).tasks]
+        return in_place, evicted
+
+    def _take_joint(self) -> list[TaskBatch]:
+        if not self.returns:
+            return []
+        gangs = {self._find_gang(each.to_batch()) for each in self.returns.values() if each.needs_gang}
+        followers = (self._to_group(each.to_batch()) for each in self.joint.values() if each.reason)
+        terms = (term for group in followers for term in self._view.binding_terms(group))
+        partners = {aim for each in terms if each.term.hard and not each.term.avoid for aim in each.aims}
+        tied = self._take(lambda batch: batch.tasks[0].service_id in partners or self._find_gang(batch) in gangs)
+        return [*(each.to_batch("/joint") for each in self.joint.values()), *tied]
+
+    def _join_evicted(self, evicted: Sequence[tuple[TaskBatch, api.Task]]) -> list[list[TaskBatch]]:
+        """Return the batches of each step. Usually there is one, so that priorities and solvers apply to all.
+
+        If a rule counts tasks, as a limit by zone does, those of two nodes could take each other's places in it. Then
+        each node has a step for each priority.
+        """
+        if not evicted:
+            return []
+        has_rules = any(self._view.has_counting_rules(task.service_id) for _, task in evicted)
+        found: dict[tuple[str, str], tuple[TaskBatch, list[api.Task]]] = {}
+        for batch, task in evicted:
+            old = self._predecessors.get(task.id) if has_rules else None
+            found.setdefault((old.node_id if old else "", batch.id), (batch, []))[1].append(task)
+        parts = [(node, batch.to_part(tasks)) for (node, _), (batch, tasks) in found.items()]
+        last = max(self._rank(batch) for _, batch in parts)
+        gangs = {self._find_gang(batch) for batch in self._rest if self._rank(batch) >= last} - {""}
+        higher = self._take(lambda batch: self._rank(batch) < last and self._find_gang(batch) not in gangs)
+        parts += [("", batch) for batch in higher]
+        is_split = len({node for node, _ in parts}) > 1
+        steps: dict[tuple[int, bool, str], list[TaskBatch]] = {}
+        for node, batch in parts:
+            steps.setdefault((self._rank(batch) if is_split else 0, not node, node), []).append(batch)
+        return [steps[key] for key in sorted(steps)]
+
+
+def _to_confirmation(stage: Stage, batch: TaskBatch) -> RoundStep:
+    return RoundStep(stage, [batch], {task.id: task.node_id for task in batch.tasks})
