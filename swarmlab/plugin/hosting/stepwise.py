@@ -68,8 +68,7 @@ class StepwisePlanner:
         return plan
 
     def _plan_batch(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        if self._pause is not None and self._pause.stopped:
-            self._pause.stopped.update(group.id for group in groups)
+        if self._pause is not None and groups and not (groups := self._pause.select(groups)):
             return Plan()
         may_step = self._filters or self._has_changing_scores or self._calls.hooks.scorers
         weighted = (not each.term.hard for group in groups for each in view.binding_terms(group))

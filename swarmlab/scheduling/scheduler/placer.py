@@ -127,6 +127,8 @@ class StepPlacer:
             return host.caller.run_untimed(lambda: record_placement(view, group, placement, host, strategy))
 
         pause = None if stage is Stage.SMALLER_RIVALS else self.pause  # The global service would take their nodes.
+        if pause is not None and stage is not Stage.IN_PLACE:
+            pause.failover.update(name for name, batch in left.items() if self._is_failover(batch.tasks[0]))
         with changes.view.observing(note):
             parts, held = plan_with_gangs(requested, changes.view, host, pause)
             changes.assign_plans(parts, groups, left, recorded)
@@ -135,6 +137,11 @@ class StepPlacer:
             self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
         unplaced = ((group, part.strategy) for part in parts for group in part.groups if left[group.id].tasks)
         return [UnplacedTasks(group, left[group.id], strategy, held.get(group.id)) for group, strategy in unplaced]
+
+    def _is_failover(self, task: api.Task) -> bool:
+        """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
+        is_delayed = task.desired_state is api.TaskState.READY
+        return bool(task.service_id) and (is_delayed or self._snapshot.slot_size(task.service_id, task.slot) > 1)
 
     def _search(self, groups: list[Group]) -> list[Group]:
         """Return the groups that are placed now. If a whole step waits for a background search, later ones do."""

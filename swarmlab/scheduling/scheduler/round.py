@@ -9,10 +9,12 @@ from collections.abc import Collection
 
 from swarmlab import api
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
+from swarmlab.scheduling.scheduler.filters import resource_capacity
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks
 from swarmlab.scheduling.scheduler.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.refusals import (
@@ -41,6 +43,8 @@ class SchedulingRound:
         self.deferred: tuple[str, ...] = ()
         #: Whether the time of the round was over. Then no round may begin before `retry_after`.
         self.is_paused = False
+        #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
+        self.awaits_placement = False
         self._host, self._blocked, self._delays = host, list[NeedsStop](), list[api.Duration]()
 
     def decide(self, pending: PendingTasks, deferred: Collection[str] = (), backlog: Backlog | None = None) -> None:
@@ -58,8 +62,9 @@ class SchedulingRound:
         for step in steps:
             with claims.open_to(step) as closed:
                 unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
+                self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
                 rules = RefusalRules(step, changes.view, closed, claims.predecessors)
-                for each in unplaced:
+                for each in filter(self._needs_reason, unplaced):
                     for outcome in rules.judge(each):
                         self._apply(outcome, pending, steps, claims)
         changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
@@ -75,17 +80,24 @@ class SchedulingRound:
         return pending.for_round(snapshot=snapshot), None
 
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
-        """Return the tasks that the strategies leave out, and that need a reason."""
-        if step.stage is Stage.NEW and backlog and (shortcuts := self._host.shortcuts):
-            backlog.add(step.batches, self.changes.view.snapshot)
-            offers = backlog.offer(shortcuts, lambda: self.changes.view.table)
-            left = [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
-        else:
-            left = placer.plan(step)
-        if self.changes.records_reasons:
-            return left
-        # A job keeps its first reason, since a queue of jobs can be long.
-        return [each for each in left if not (each.group.job and each.batch.tasks[-1].status.err)]
+        if not (step.stage is Stage.NEW and backlog and (shortcuts := self._host.shortcuts)):
+            return placer.plan(step)
+        backlog.add(step.batches, self.changes.view.snapshot)
+        offers = backlog.offer(shortcuts, lambda: self.changes.view.table)
+        return [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
+
+    def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
+        hooks, strategy = self._host.hooks, unplaced.strategy
+        has_rules = hooks.filters or hooks.limits or (strategy and has_plain_form(strategy.place))
+        return bool(has_rules and resource_capacity(unplaced.group, self.changes.view.table).any())
+
+    def _needs_reason(self, unplaced: UnplacedTasks) -> bool:
+        (group, batch, strategy, shortage), changes = unplaced, self.changes
+        if group.job and not changes.records_reasons and batch.tasks[-1].status.err:
+            return False  # It keeps its first reason, since a queue of jobs can be long.
+        if (self._host.hooks.filters or self._host.hooks.limits) and changes.placed and strategy and not shortage:
+            return not changes.view.capacity(group).any()  # Else the rule accepts it by now, and a round follows.
+        return True
 
     def _apply(self, outcome: RefusalOutcome, pending: PendingTasks, steps: StepQueue, claims: Claims) -> None:
         match outcome:

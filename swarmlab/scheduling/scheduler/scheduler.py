@@ -142,6 +142,8 @@ class Scheduler:
         self._dirty = False
         #: The strategy is still planning some groups; the timer starts the round that collects them.
         self._strategy_busy = False
+        #: As `SchedulingRound.awaits_placement`, of the last round.
+        self._awaits_placement = False
         #: Latest start of the next round; None while no timer is set.
         self._deadline: api.Instant | None = None
         #: Earliest start of the round after a paused one.
@@ -330,12 +332,15 @@ class Scheduler:
         if removed and self._decision_history is not None:
             self._decision_history.remove_services(removed)
         if assigned:
-            # A pending task may have to be near one of them.
-            self._dirty |= self._columns.has_attraction and any(map(occupies_node, assigned))
+            self._dirty |= self._placement_may_help() and any(map(occupies_node, assigned))
         for service, version, node in self._columns.apply_commit(view, others, assigned):
             effects.append(Record("faulty", {"service": service, "version": version, "node": node}))
         self._view = view
         return [*effects, *self._schedule_round(now)]
+
+    def _placement_may_help(self) -> bool:
+        """Return whether an affinity term or a plugin may accept a pending task once another one has its node."""
+        return self._awaits_placement or self._columns.has_attraction
 
     def _on_other_plugins(self, view: Snapshot, now: api.Instant) -> None:
         """Decide again after a reload or a change of the policy, which may add or remove the queue."""
@@ -362,8 +367,7 @@ class Scheduler:
                 self._pending_tasks.add(new)
                 return was is None or was.status.state != _PENDING or not _equal_but_status(was, new)
             if was is None or not occupies_node(was):
-                # A pending task may have to be near it.
-                return self._columns.has_attraction and occupies_node(new)
+                return self._placement_may_help() and occupies_node(new)
             # A task that is shutting down keeps its resources, but no longer counts for `max_replicas`.
             return not occupies_node(new) or (is_active(was) and not is_active(new))
         if isinstance(new, api.Resource):
@@ -448,6 +452,7 @@ class Scheduler:
         else:
             queue.decide(scheduling_round, self._pending_tasks)
             self._dirty |= queue.is_due
+        self._awaits_placement = scheduling_round.awaits_placement or bool(queue and queue.awaits_placement)
         first = min(
             self._host.retry_at or NEVER,
             scheduling_round.retry_at or NEVER,

@@ -88,3 +88,41 @@ def test_a_global_service_does_not_take_the_nodes_of_a_paused_rival():
     db, agent = a_service("db", 12, cpus=0.5, constraints=["node.id!=n0"]), a_service("agent", mode="global")
     agents = [a_task(f"agent.{node.id}", agent, slot=0, node=node.id) for node in NODES]
     assert play([db, agent], *agents, terms=apart("db", "agent")) == [12, 1]
+
+
+def lost(service, count):
+    """Return failed tasks, and their replacements, which are younger than all others."""
+    failed = {"node": "n0", "state": api.TaskState.FAILED, "desired": api.TaskState.SHUTDOWN}
+    old = [a_task(f"old-{service.id}.{slot}", service, slot=slot, **failed) for slot in range(1, count + 1)]
+    return [*old, *(a_task(f"z-{service.id}.{task.slot}", service, slot=task.slot) for task in old)]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("labels", [{}, {"swarmlab.priority": "9"}])
+def test_failover_waits_neither_for_a_deployment_nor_for_a_larger_failover(labels):
+    large, many, web, new = (
+        a_service("large", 50, labels=labels),
+        a_service("many", 50),
+        a_service("web"),
+        a_service("new"),
+    )
+    crashed = a_service("crashed")
+    restart = a_task("zz", crashed, desired=api.TaskState.READY)
+    tasks = [*tasks_of(large, 50), *tasks_of(new, 1), *lost(many, 50), *lost(web, 1), restart]
+    harness, rounds = SlowPlugin().start([large, many, web, new, crashed], tasks), []
+    harness.scheduler._on_round = lambda now, later, _: rounds.append((harness.view, RoundFrame(at=now, put_off=later)))
+    harness.lead()
+    assert [sum(counts(harness, name)) for name in ("large", "new", "many", "web", "crashed")] == [8, 0, 3, 1, 1]
+    [(view, frame)] = rounds
+    shadow = ShadowScheduler(a_host(score=lambda node: node.free_cpus), view, FailureHistory(), random.Random(1))
+    placed = {task.id: task.node_id for task in harness.view.tasks() if task.status.state is api.TaskState.ASSIGNED}
+    assert shadow.decide(frame, None).placed == placed
+
+
+@pytest.mark.quick
+def test_failover_keeps_its_priorities_and_its_time_limit():
+    high, low = a_service("high", 30, labels={"swarmlab.priority": "9"}), a_service("low")
+    assert sum(counts(SlowPlugin().start([high, low], lost(high, 30), lost(low, 1)).lead(), "low")) == 0
+    slow, services = SlowPlugin(), [a_service(f"s{at}") for at in range(30)]
+    slow.start(services, *(lost(each, 1) for each in services)).lead()
+    assert 400 * api.MILLISECOND < slow.time < 500 * api.MILLISECOND

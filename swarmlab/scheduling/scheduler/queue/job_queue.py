@@ -75,6 +75,8 @@ class JobQueue:
         self.last_turn: TurnRecord | None = None
         #: Only a simulation whose machines may sleep has this callback.
         self.on_attempts: Callable[[JobAttempts], None] | None = None
+        #: As `SchedulingRound.awaits_placement`, of the last turn.
+        self.awaits_placement = False
         #: The client of a workload has yet to create the tasks of the victims again.
         self._awaits_client = False
 
@@ -214,6 +216,7 @@ class JobQueue:
         self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < NEVER), default=None)
         starts = {job: job_plan for job, job_plan in draft.starts.items() if job_plan is not held.get(job)}
         self._carry_out(round_changes, starts, draft)
+        self.awaits_placement = bool(host.hooks.filters) and draft.has_failed_plan
         if is_live:
             round_changes.records += [Record("queue-note", {"text": text}) for text in host.notes[known_notes:]]
             nodes = {job: tuple(job_plan.nodes(view)) for job, job_plan in starts.items()}

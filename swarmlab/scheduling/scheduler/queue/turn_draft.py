@@ -92,6 +92,8 @@ class TurnDraft(ClusterPlacer):
         self._shortcuts = host.shortcuts
         self._has_refused_shape = False
         #: {job: whether affinity terms apply to it}
+        #: Whether the strategies have left out a job that may have room.
+        self.has_failed_plan = False
         self._has_terms: dict[str, bool] = {}
         #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
         self._branches: dict[frozenset[str], SchedulerView] = {}
@@ -391,4 +393,5 @@ class TurnDraft(ClusterPlacer):
                 job_plan = JobPlan(groups, plan_with_gangs(groups, narrowed, self._host).parts)
         else:
             job_plan = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
+        self.has_failed_plan |= not job_plan.plan.placements
         return job_plan if job_plan.plan.placements else None
