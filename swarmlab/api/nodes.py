@@ -202,6 +202,13 @@ class ContainerStatus(Value, frozen=True):
     image: ImageFacts | None = None
 
 
+class PendingCause(Value, frozen=True):
+    """Why a task is pending, for programs. `swarmlab.scheduling.facts.pending_causes` lists the codes."""
+
+    code: str = ""
+    values: tuple[str, ...] = ()
+
+
 class TaskStatus(Value, frozen=True, kw_only=True):
     """Status of a task."""
 
@@ -220,3 +227,5 @@ class TaskStatus(Value, frozen=True, kw_only=True):
     applied_by: str = ""
     #: Time of that, by the manager's clock.
     applied_at: Instant | None = None
+    #: Set with the `err` of a pending task.
+    cause: PendingCause | None = None

@@ -24,9 +24,12 @@ from swarmlab.attached.kubernetes.released_pods import is_released, to_owner_pod
 from swarmlab.attached.kubernetes.workload_table import SPEC_VERSION, WorkloadTable
 from swarmlab.formats.kubernetes.decoding import to_instant
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.formats.kubernetes.store_labels import AT_GATES, BY_HINT, HINT, KUBERNETES, PLACED_BY
+from swarmlab.formats.kubernetes.store_labels import BY_HINT, HINT, KUBERNETES, PLACED_BY
 from swarmlab.formats.kubernetes.workloads import to_node
 from swarmlab.framework.store import Store
+from swarmlab.scheduling.facts.pending_causes import (
+    GATES,
+)
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
 
@@ -208,7 +211,7 @@ def _to_status(pod: Pod, role: PodRole | None, created: api.Instant | None) -> t
         since = to_instant(last.last_transition_time) if last is not None else None
         state, message = (api.TaskState.RUNNING, "ready") if is_ready else (api.TaskState.STARTING, "not ready")
         return api.NodeId(pod.spec.node_name), api.TaskStatus(timestamp=since or created, state=state, message=message)
-    node, state, why = "", _NEW, ""
+    node, state, why, cause = "", _NEW, "", None
     if role is not None:
         state, why = _PENDING if role.offered else _NEW, role.why
     elif pod.metadata.deletion_timestamp:
@@ -216,13 +219,14 @@ def _to_status(pod: Pod, role: PodRole | None, created: api.Instant | None) -> t
     elif pod.status.nominated_node_name:
         node, state = pod.status.nominated_node_name, _ASSIGNED
     elif pod.spec.scheduling_gates:
-        why = AT_GATES + ", ".join(gate.get("name", "") for gate in pod.spec.scheduling_gates)
+        cause = api.PendingCause(GATES, tuple(gate.get("name", "") for gate in pod.spec.scheduling_gates))
+        why = f"waits at the scheduling gate {', '.join(cause.values)}"
     else:
         # The node of a DaemonSet's pod is no choice, so shadows must not decide about it.
         state = _NEW if pod.owner.kind == "DaemonSet" else _PENDING
         why = conditions["PodScheduled"].message if "PodScheduled" in conditions else ""
     message = "nominated" if node else "pending"
-    return api.NodeId(node), api.TaskStatus(timestamp=created, state=state, message=message, err=why)
+    return api.NodeId(node), api.TaskStatus(timestamp=created, state=state, message=message, err=why, cause=cause)
 
 
 def _can_follow(old: api.Task, new: api.Task) -> bool:

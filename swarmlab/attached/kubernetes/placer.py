@@ -35,7 +35,11 @@ from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Host
-from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, QUEUED
+from swarmlab.scheduling.facts.pending_causes import (
+    NEVER_FITS,
+    TURN,
+    read_cause,
+)
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.gangs import GANG
 
@@ -286,12 +290,10 @@ class PodPlacer:
         service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
         assert service is not None, "the mirror commits a task with its service"
         limits = {hook.plugin for hook in self._host.hooks.limits}
-        is_queued = task.status.message == QUEUED
-        if (is_queued and not why.startswith(NOT_QUEUED)) or any(
-            shortage.filter in limits for shortage in self._scheduler.shortages(task.id)
-        ):
+        cause = read_cause(task).code
+        if cause == TURN or any(shortage.filter in limits for shortage in self._scheduler.shortages(task.id)):
             self._hold(asking, PendingNote("Waiting", why))
-        elif is_queued or code == GANG or gang_of(service) or self._scheduler.has_limits(service.id, now):
+        elif cause == NEVER_FITS or code == GANG or gang_of(service) or self._scheduler.has_limits(service.id, now):
             # It only lacks room. Once there is some, kube-scheduler would start it without its gang, queue or quota.
             self._hold(asking, PendingNote("Unschedulable", why))
         elif asking.way == BY_BINDING:

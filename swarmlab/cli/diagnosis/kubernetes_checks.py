@@ -9,7 +9,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, ClusterFacts, problem
 from swarmlab.cli.output.formats import count_text, some_names
-from swarmlab.formats.kubernetes.store_labels import AT_GATES
+from swarmlab.scheduling.facts.pending_causes import (
+    GATES,
+    read_cause,
+)
 
 #: The versions of Kubernetes on which pods were placed and moved.
 TESTED_VERSIONS = ("1.31", "1.33", "1.34")
@@ -111,7 +114,8 @@ def _waiting_pods(status: api.KubernetesStatus, names: Sequence[str], count: int
 
 
 def _gates_of(task: api.Task) -> set[str]:
-    return set(task.status.err.partition(AT_GATES)[2].replace(",", " ").split())
+    cause = read_cause(task)
+    return set(cause.values) if cause.code == GATES else set()
 
 
 def _gate(facts: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:

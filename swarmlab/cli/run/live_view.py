@@ -21,8 +21,10 @@ from swarmlab.cli.output.formats import count_text, state_style
 from swarmlab.cli.output.short_names import shorten_names
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.facts.job_labels import place_of_reason
 from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.pending_causes import (
+    find_queue_place,
+)
 from swarmlab.scheduling.facts.service_health import counts_completions
 
 #: Colours of services, in the order in which they were created.
@@ -251,19 +253,19 @@ def _update(service: api.Service) -> Text:
 
 def pending_lines(view: Snapshot) -> list[RenderableType]:
     """Return a line for each reason of pending tasks, most tasks first; then the jobs of a queue in their order."""
-    reasons: dict[tuple[str, str], int] = {}
+    reasons: dict[tuple[int, str, str], int] = {}
     for task in view.tasks():
         if (
             task.status.state is api.TaskState.PENDING
             and task.desired_state <= api.TaskState.COMPLETE
             and task.status.err
         ):
-            key = task.service_annotations.name, task.status.err
+            key = find_queue_place(task), task.service_annotations.name, task.status.err
             reasons[key] = reasons.get(key, 0) + 1
-    ordered = sorted(reasons.items(), key=lambda item: (place_of_reason(item[0][1]), -item[1], item[0]))
+    ordered = sorted(reasons.items(), key=lambda item: (item[0][0], -item[1], item[0]))
     lines: list[RenderableType] = [
         Text(printable(f"pending: {name} x{number}: {reason}"), style="yellow", no_wrap=True, overflow="ellipsis")
-        for (name, reason), number in ordered[:_PENDING_ROWS]
+        for (_, name, reason), number in ordered[:_PENDING_ROWS]
     ]
     if len(ordered) > _PENDING_ROWS:
         lines.append(Text(f"and {len(ordered) - _PENDING_ROWS} more reasons", style="dim"))

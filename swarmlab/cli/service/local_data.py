@@ -15,7 +15,6 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.data_nodes import (
     RETURN_TO_DATA,
-    WAITS_FOR_ROOM,
     DataHome,
     describe_ways_out,
     find_binding_data,
@@ -23,6 +22,10 @@ from swarmlab.scheduling.facts.data_nodes import (
     find_longest_wait,
     name_on_node,
     to_shared_storage,
+)
+from swarmlab.scheduling.facts.pending_causes import (
+    VOLUME_TAKEN,
+    read_cause,
     waits_for_data,
 )
 from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData, to_replica_data
@@ -144,9 +147,7 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
         resource = stored.get(empty.name.lower())
         if not own and resource is None and service.spec.replicated and 0 < service.spec.replicated.replicas < slot:
             raise api.NotFound(f"service {name} has no replica {slot}; 'swarmlab service ps {name}' lists them")
-        if node == GIVEN_UP and not any(
-            waits_for_data(task) and not task.status.err.startswith(WAITS_FOR_ROOM) for task in own
-        ):
+        if node == GIVEN_UP and not any(waits_for_data(task) and read_cause(task).code != VOLUME_TAKEN for task in own):
             raise api.Precondition(
                 f"{empty.name} does not wait for its data; --data-node {slot}=NODE starts it on another node"
             )

@@ -119,7 +119,7 @@ KEYS: Mapping[type[api.Value], Mapping[str, str | None]] = {
         "restart": "RestartPolicy",
         "resource_references": None,
     },
-    api.TaskStatus: {"container": "ContainerStatus", "applied_by": None, "applied_at": None},
+    api.TaskStatus: {"container": "ContainerStatus", "applied_by": None, "applied_at": None, "cause": None},
     api.VolumeOptions: {"nocopy": "NoCopy"},
 }
 

@@ -16,8 +16,6 @@ PLACED_BY = "swarmlab.io/placed-by"
 BY_HINT, BY_BINDING = "hint", "binding"
 #: Label of a task: the node of a hint that kube-scheduler did not follow.
 HINT = "swarmlab.io/hint"
-#: Beginning of the error of a task whose pod waits at scheduling gates. Their names follow.
-AT_GATES = "waits at the scheduling gate "
 
 
 def is_kubernetes(cluster: api.Cluster | None) -> bool:

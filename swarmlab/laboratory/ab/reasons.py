@@ -1,7 +1,6 @@
 """The sentences that explain a verdict: the first placement in which two arms differ, waits, and overload."""
 
 import heapq
-import re
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from itertools import repeat
@@ -22,7 +21,6 @@ _TOLERANCE_SECONDS = 1.0
 _LONGER = 1.05
 #: Most nodes or services that a sentence names together.
 _NAMED = 3
-_NODE_COUNT = re.compile(r"\d+ nodes?")
 
 
 class DifferenceFinder:
@@ -143,7 +141,7 @@ def describe_waits(pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence
         return ""
     is_longer = totals[side] >= _LONGER * totals[1 - side]
     #: {cause without its numbers of nodes: {owner: seconds}}
-    causes = defaultdict[str, dict[str, float]](dict)
+    causes = defaultdict[api.PendingCause | str, dict[str, float]](dict)
     for sign, own in (1, waits[side]), (-1, waits[1 - side] if is_longer else ()):
         for wait in own:
             owners = causes[_without_counts(wait)]
@@ -172,5 +170,5 @@ def describe_overload(
     return f"Under {names[side]}, {hostname} needs {100 * share:.0f} % of its {resource}, led by {join_texts(users)}."
 
 
-def _without_counts(wait: WaitCause) -> str:
-    return _NODE_COUNT.sub("", wait.text)
+def _without_counts(wait: WaitCause) -> api.PendingCause | str:
+    return wait.cause or wait.text

@@ -63,8 +63,8 @@ class ReasonRecorder:
         self._measured_from = api.after(cluster.events.start, warmup)
         self._blocks: list[bytes] = []
         self._placements: list[RecordedPlacement] = []
-        #: {(owner, error of its pending tasks): nanoseconds}
-        self._waits = Counter[tuple[str, str]]()
+        #: {(owner, error and cause of its pending tasks): nanoseconds}
+        self._waits = Counter[tuple[str, str, api.PendingCause | None]]()
 
     def on_commit(self, event: Committed) -> None:
         """Record the placements of a commit, and the waits that end or change their cause with it."""
@@ -87,7 +87,8 @@ class ReasonRecorder:
         """Return the record at the end of the run."""
         for task in self._cluster.view.tasks():
             self._add_wait(task)
-        waits = (WaitCause(*key, waited / api.SECOND) for key, waited in self._waits.most_common(_CAUSES))
+        longest = self._waits.most_common(_CAUSES)
+        waits = (WaitCause(owner, text, waited / api.SECOND, cause) for (owner, text, cause), waited in longest)
         return RunReasons((*self._blocks, _compress(self._placements)), tuple(waits))
 
     def _add_wait(self, task: api.Task) -> None:
@@ -95,7 +96,7 @@ class ReasonRecorder:
         if status.err and status.state < _ASSIGNED and is_live(task) and not is_move(task):
             waited = self._cluster.events.now - max(status.timestamp or 0, self._measured_from)
             if waited > 0:
-                self._waits[_name_owner(task), status.err] += waited
+                self._waits[_name_owner(task), status.err, status.cause] += waited
 
     def _add_placement(self, task: api.Task, view: Snapshot) -> None:
         labels = task.annotations.labels

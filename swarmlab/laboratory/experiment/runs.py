@@ -158,6 +158,8 @@ class WaitCause(NamedTuple):
     owner: str
     text: str
     seconds: float
+    #: Errors that differ only in their numbers of nodes have the same one.
+    cause: api.PendingCause | None = None
 
 
 class NodeOverload(NamedTuple):

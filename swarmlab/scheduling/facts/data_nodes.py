@@ -13,7 +13,10 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
 from swarmlab.plugin.move_rules import is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
-from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.facts.pending_causes import (
+    DATA,
+    VOLUME_TAKEN,
+)
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 
 #: Label of a service. "true": its replicas always wait for their data; a duration: for so long; "false": they are
@@ -21,14 +24,6 @@ from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 RETURN_TO_DATA = "swarmlab.return-to-data"
 #: Label of the cluster object of a simulation that stands for a Docker Swarm.
 FOLLOWS_DOCKER = "swarmlab.follows-docker"
-#: Name of the reason of a task that waits because of local data.
-DATA: api.PendingCode = "data"
-#: Beginning of the error of a task that waits because of local data.
-WAITS_FOR = "it waits for "
-#: The same if its own data is no longer awaited.
-WAITS_FOR_ROOM = f"{WAITS_FOR}a node without the "
-#: The whole error of a start-first successor that lacks only the ports or the room of its predecessor.
-WAITS_FOR_PLACE = f"{WAITS_FOR}the place of the task that it replaces"
 
 
 class DataHome(NamedTuple):
@@ -169,16 +164,6 @@ def find_common_volume(data: Mapping[str, bool]) -> str:
     return min((name for name, is_certain in data.items() if is_certain and ".Task.Slot" not in name), default="")
 
 
-def waits_for_data(task: api.Task) -> bool:
-    """Return whether the scheduler has left the task pending because of local data."""
-    return waits_for_room(task) and task.status.err.startswith(WAITS_FOR)
-
-
-def waits_for_any_node(task: api.Task) -> bool:
-    """Return whether room on some node would let the task start."""
-    return waits_for_room(task) and not task.status.err.startswith(WAITS_FOR)
-
-
 def describe_unready(node: api.Node) -> str:
     """Return why the node takes no tasks, in one word; empty if it takes some."""
     if node.status.state is not api.NodeState.READY:
@@ -186,10 +171,10 @@ def describe_unready(node: api.Node) -> str:
     return {api.Availability.PAUSE: "paused", api.Availability.DRAIN: "drained"}.get(node.spec.availability, "")
 
 
-def describe_ways_out(service: str, slot: int, error: str = "") -> tuple[str, str]:
-    """Return what the operator can do about a replica that waits because of local data, with this error."""
+def describe_ways_out(service: str, slot: int, code: str = DATA) -> tuple[str, str]:
+    """Return what the operator can do about a replica that waits because of local data, with this code."""
     first = f"'swarmlab service update --give-up-data {slot} {service}' starts it elsewhere, without that data"
     return (
-        "add a node" if error.startswith(WAITS_FOR_ROOM) else first,
+        "add a node" if code == VOLUME_TAKEN else first,
         f"'swarmlab service update --data-node {slot}=NODE {service}' starts it on a node of your choice",
     )

@@ -31,8 +31,6 @@ PLACES = (
     *("first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"),
     *(f"{number}th" for number in range(11, 21)),
 )
-#: Begins the reason of a job that cannot start, however long it waits.
-NOT_QUEUED = "not in the queue"
 
 _MOST_PRIORITY = 10**9
 
@@ -53,14 +51,6 @@ def priority_of(labels: Mapping[str, str]) -> int:
         return parse_priority(labels)
     except api.InvalidSpec:
         return 0
-
-
-def place_of_reason(text: str) -> int:
-    """Return the place in the queue that the reason of a pending task names, from 1 on; 0 if it names none."""
-    word, found, _ = text.partition("in the queue")
-    if found and word.strip() in PLACES:
-        return PLACES.index(word.strip()) + 1
-    return len(PLACES) + 1 if found and not word else 0
 
 
 def has_slot_number(task: api.Task) -> bool:

@@ -23,8 +23,11 @@ from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
-from swarmlab.scheduling.facts.data_nodes import WAITS_FOR_PLACE
 from swarmlab.scheduling.facts.job_labels import successor_labels
+from swarmlab.scheduling.facts.pending_causes import (
+    PREDECESSOR,
+    read_cause,
+)
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
@@ -155,7 +158,7 @@ def reconcile_slot(
         is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
         is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
         if is_needed and is_sound and context.can_hand_over(old):
-            if waits_for_room(new) and new.status.err == WAITS_FOR_PLACE:
+            if waits_for_room(new) and read_cause(new).code == PREDECESSOR:
                 stopped = with_desired_state(new, api.TaskState.REMOVE)
                 task = context.new_successor(ids, key, old, needs_place=True)
                 return SlotChanges((api.Update(stopped), api.Create(task)), doubled=True)

@@ -16,8 +16,8 @@ from swarmlab.formats.kubernetes.rules import to_label_name
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes, is_node_bound
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Host, Move
-from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
 from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
 from swarmlab.scheduling.rebalancer.guards.hard_rules import list_parted
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks

@@ -11,7 +11,7 @@ from swarmlab.framework.component import Effect
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer
-from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
+from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import to_trial_records
 from swarmlab.scheduling.rebalancer.plan_timing import MAX_SETTLE_PERIODS, RebalancerTimer

@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.nodes import OVERLOADED
-from swarmlab.scheduling.facts.data_nodes import waits_for_any_node
+from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule, find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, read_only
 from swarmlab.plugin.hosting.round_pause import RoundPause
-from swarmlab.scheduling.facts.data_nodes import DATA, name_on_node
+from swarmlab.scheduling.facts.data_nodes import name_on_node
+from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement

@@ -8,12 +8,13 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import Group, Placement
 from swarmlab.scheduling.facts.data_nodes import (
-    DATA,
-    WAITS_FOR,
-    WAITS_FOR_PLACE,
-    WAITS_FOR_ROOM,
     describe_unready,
     find_longest_wait,
+)
+from swarmlab.scheduling.facts.pending_causes import (
+    DATA,
+    PREDECESSOR,
+    VOLUME_TAKEN,
 )
 from swarmlab.scheduling.facts.task_states import created_at
 from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
@@ -71,7 +72,9 @@ class RefusalRules(NamedTuple):
         elif bound and bound.reason:
             yield _waits_for_data(bound.to_batch().to_group(self.view.snapshot), first, bound.reason)
         elif unplaced.shortage and unplaced.shortage.filter == DATA:
-            yield _waits_for_data(group, first, api.Reason(DATA, WAITS_FOR_ROOM + unplaced.shortage.text))
+            yield _waits_for_data(
+                group, first, f"it waits for a node without the {unplaced.shortage.text}", VOLUME_TAKEN
+            )
         elif self.step.stage is Stage.MOVES:
             yield self._judge_move(group, first)
         elif self.step.nodes:
@@ -125,11 +128,11 @@ class RefusalRules(NamedTuple):
         will_take = _will_take(self.closed, group, node, place)
         texts = "; ".join(refusal_texts(group, view.table, refusals, place).values())
         state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
-        text = f"{WAITS_FOR}its {home.text} on {api.node_name(node)}, which {state}"
+        text = f"it waits for its {home.text} on {api.node_name(node)}, which {state}"
         # A replica that the operator has sent to this node runs on until that takes it.
         if refusals and (old is None or old.node_id == home.node):
             if old and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
-                yield _waits_for_data(group, task, api.Reason(DATA, WAITS_FOR_PLACE))
+                yield _waits_for_data(group, task, "it waits for the place of the task that it replaces", PREDECESSOR)
                 return
             longest = find_longest_wait(group.labels, home, node)
             if longest is not None and view.now < (end := api.after(created_at(task), longest)):
@@ -139,10 +142,10 @@ class RefusalRules(NamedTuple):
                 yield GivesUp(task, str(refusal_reason(refusals, place)))
                 return
         if all(each.kind == "partner" for each in refusals) and (bound.needs_gang or old is None):
-            yield bound._replace(reason=api.Reason(DATA, text) if refusals else None)
+            yield bound._replace(reason=text if refusals else "")
             yield Claim(task, to_held_group(view, group), place, "joint")
             return
-        yield _waits_for_data(group, task, api.Reason(DATA, text))
+        yield _waits_for_data(group, task, text)
         yield from self._find_stop(task, group, place)
         if old is None and is_large_enough(view, place, [task]) and all(each.kind != "node" for each in refusals):
             # The node may take it one day, so the room that other tasks free is kept for it.
@@ -169,8 +172,8 @@ def find_tasks_to_stop(view: SchedulerView, blocked: Sequence[NeedsStop]) -> lis
     return [each.old for each in blocked]
 
 
-def _waits_for_data(group: Group, task: api.Task, reason: api.Reason) -> StaysPending:
-    return StaysPending(group, [task], [reason], (api.Shortage(DATA, str(reason), 0),))
+def _waits_for_data(group: Group, task: api.Task, text: str, cause: str = DATA) -> StaysPending:
+    return StaysPending(group, [task], [api.Reason(DATA, text)], (api.Shortage(DATA, text, 0),), cause=cause)
 
 
 def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -> bool:

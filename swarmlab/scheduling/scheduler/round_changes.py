@@ -55,6 +55,8 @@ class StaysPending(NamedTuple):
     reasons: Sequence[api.Reason]
     shortages: tuple[api.Shortage, ...]
     strategy: Strategy | None = None
+    #: The code to store, if it is more exact than that of the reasons.
+    cause: str = ""
 
     def list_codes(self) -> Iterator[tuple[api.TaskId, api.ReasonCode]]:
         """Yield each task with the code of its reason."""
@@ -304,7 +306,7 @@ class RoundChanges:
 
     def leave_pending(self, pending: StaysPending) -> None:
         """Store the reasons of pending tasks. A task that has its reason is not written."""
-        group, tasks, reasons, found, strategy = pending
+        group, tasks, reasons, found, strategy, code = pending
         if self._history is None and tasks[-1].status.err:
             return  # If the youngest task has a reason, all have one.
         if self._history is not None:
@@ -320,13 +322,15 @@ class RoundChanges:
                 misses=nearest_refusals(self.view.table, group, refused, rows),
             )
             self._history.add(LazyDecisionRecord(record), [task.id for task in tasks])
+        filters = tuple(sorted({shortage.filter for shortage in found if shortage.nodes}))
+        errors = [(str(reason), api.PendingCause(code or reason.code, filters)) for reason in reasons]
         changed = [
-            (task, text)
-            for task, text in zip(tasks, cycle(map(str, reasons)))
+            (task, text, cause)
+            for task, (text, cause) in zip(tasks, cycle(errors))
             if task.status.err != text and (self._history is not None or not task.status.err)
         ]
-        for task, text in changed:
-            status = replace(task.status, timestamp=self._now, err=text)
+        for task, text, cause in changed:
+            status = replace(task.status, timestamp=self._now, err=text, cause=cause)
             self.actions.append((api.Update(replace(task, status=status)),))
         if not changed:
             return

@@ -33,7 +33,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER
-from swarmlab.scheduling.facts.data_nodes import DATA
+from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex

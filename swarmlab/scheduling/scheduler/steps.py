@@ -7,7 +7,8 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
-from swarmlab.scheduling.facts.data_nodes import DATA, DataHome, waits_for_data
+from swarmlab.scheduling.facts.data_nodes import DataHome
+from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.replica_data import ServiceData
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
@@ -40,8 +41,8 @@ class DataReturn(NamedTuple):
     task: api.Task
     home: DataHome
     needs_gang: bool
-    #: Set if it lacks only its partners.
-    reason: api.Reason | None = None
+    #: Its pending reason, if it lacks only its partners.
+    reason: str = ""
 
     def to_batch(self, suffix: str = "") -> TaskBatch:
         """Return the task as a batch of its own."""

@@ -9,7 +9,7 @@ from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Level, run_checks
 from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.diagnosis.pod_names import PodNames
-from swarmlab.formats.kubernetes.store_labels import AT_GATES, WORKLOAD
+from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.formats.notation.errors import CommandError
 
 ACTING = api.KubernetesStatus(
@@ -110,18 +110,22 @@ def test_a_node_that_is_not_ready_is_left_to_kubectl() -> None:
 def test_a_pod_at_the_gate_of_another_controller_is_no_problem(gate: str, levels: list[Level]) -> None:
     meta, service = api.Meta(created_at=api.Instant(NOW - api.seconds(600))), a_service("web")
     service = replace(service, meta=meta, spec=replace(service.spec, replicated=api.ReplicatedService(1)))
-    task = replace(a_task(service, 1), meta=meta, status=api.TaskStatus(state=api.TaskState.NEW, err=AT_GATES + gate))
+    task = replace(
+        a_task(service, 1),
+        meta=meta,
+        status=api.TaskStatus(state=api.TaskState.NEW, cause=api.PendingCause("gates", (gate,))),
+    )
     assert [level for _, level, _ in problems(ACTING, services=(service,), tasks=(task,))] == levels
 
 
 def test_a_pod_with_two_gates_needs_an_instance_or_the_watchdog() -> None:
-    status = api.TaskStatus(state=api.TaskState.NEW, err=f"{AT_GATES}kueue, swarmlab.io/placement")
+    status = api.TaskStatus(state=api.TaskState.NEW, err="waits at the scheduling gate kueue, swarmlab.io/placement")
     tasks = (replace(a_task(a_service("web"), 1), status=status),)
     assert [[check for check, _, _ in problems(each, tasks=tasks)] for each in (ACTING, READING)] == [[], ["gate"]]
 
 
 def test_a_misspelt_gate_is_an_error() -> None:
-    status = api.TaskStatus(state=api.TaskState.NEW, err=f"{AT_GATES}swarmlab.io/placment")
+    status = api.TaskStatus(state=api.TaskState.NEW, err="waits at the scheduling gate swarmlab.io/placment")
     [(check, level, text)] = problems(ACTING, tasks=(replace(a_task(a_service("web"), 1), status=status),))
     assert (check, level) == ("gate", ERROR)
     assert "the gate swarmlab.io/placment, which neither" in text

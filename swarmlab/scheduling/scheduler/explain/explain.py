@@ -10,8 +10,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.plugin import Group, Ints, Proof, Refusals
-from swarmlab.scheduling.facts.data_nodes import describe_ways_out, waits_for_data
-from swarmlab.scheduling.facts.job_labels import HELD_NODE, QUEUED, STOPPED
+from swarmlab.scheduling.facts.data_nodes import describe_ways_out
+from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
+from swarmlab.scheduling.facts.pending_causes import (
+    NEVER_FITS,
+    TURN,
+    read_cause,
+    waits_for_data,
+)
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
@@ -228,7 +234,7 @@ def _explain_pending(
     if waits_for_data(task):
         return replace(
             _to_explanation(task, "forbidden", task.status.err),
-            suggestions=describe_ways_out(task.service_annotations.name, task.slot, task.status.err),
+            suggestions=describe_ways_out(task.service_annotations.name, task.slot, read_cause(task).code),
         )
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
     old = view.snapshot.task(api.TaskId(task.annotations.labels.get(REPLACES, "")))
@@ -248,7 +254,7 @@ def _explain_pending(
     gang = [shortage for shortage in (record.shortages if record is not None else ()) if shortage.filter == GANG]
     candidates = f"{int(open_.sum())} of {len(places)} nodes would take it"
     verdict, summary = "forbidden", str(pending_reason(found))
-    if task.status.message == QUEUED:
+    if read_cause(task).code in (TURN, NEVER_FITS):
         verdict, summary = "throttled", task.status.err
     elif task.job_iteration is not None and task.desired_state is api.TaskState.READY and open_.any():
         verdict, summary = "throttled", f"waits for the restart delay of its service; {candidates} now"

@@ -8,7 +8,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import UNKNOWN_RUN_TIME
 from swarmlab.plugin.hosting.queues.job_placer import TurnReport
-from swarmlab.scheduling.facts.job_labels import NOT_QUEUED, PLACES, QUEUED, STOPPED
+from swarmlab.scheduling.facts.job_labels import PLACES, QUEUED, STOPPED
+from swarmlab.scheduling.facts.pending_causes import (
+    NEVER_FITS,
+    TURN,
+)
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
 from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,
@@ -34,7 +38,8 @@ def describe_places(
     """
     view, report = draft.view, draft.last_report or TurnReport()
     texts = {job: _describe_held(job, found, index, view) for job, found in held.items()}
-    texts |= {job: f"{NOT_QUEUED}, since even without other jobs there is {why}" for job, why in misfits.items()}
+    texts |= {job: f"not in the queue, since even without other jobs there is {why}" for job, why in misfits.items()}
+    causes = {job: api.PendingCause(NEVER_FITS if job in misfits else TURN) for job in texts}
     waiting = dict.fromkeys(job for job in index.in_order() if index.states[job].started is None and job not in misfits)
     for place, job in enumerate({**dict.fromkeys(job for job in report.order if job in waiting), **waiting}):
         stopped = next(iter(index.tasks[job].values())).annotations.labels.get(STOPPED, "")
@@ -49,10 +54,11 @@ def describe_places(
                 limit if has_failed or draft.over_budget & {job, ""} else "",
             ]
         texts[job] = "; ".join(filter(None, parts))
+        causes[job] = api.PendingCause(TURN, (str(min(place, len(PLACES)) + 1),))
     for job, text in texts.items():
         for task in index.tasks[job].values():
             if task.status.state is api.TaskState.PENDING and task.status.err != text:
-                status = replace(task.status, timestamp=view.now, message=QUEUED, err=text)
+                status = replace(task.status, timestamp=view.now, message=QUEUED, err=text, cause=causes[job])
                 yield (api.Update(replace(task, status=status)),)
 
 
