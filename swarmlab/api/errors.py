@@ -89,6 +89,10 @@ class ProposalUnknown(SwarmlabError):
     """Indefinite failure: the proposal may have been committed. Check before retrying."""
 
 
+#: Beginning of the message of a `PluginError` for an exception.
+RAISED = "raised"
+
+
 class PluginError(SwarmlabError):
     """A plugin or strategy returned an invalid result, or raised an exception."""
 

@@ -1,5 +1,6 @@
 """Messages of the lab service: explanations, forecasts, strategies, events and rebalancing."""
 
+import shlex
 from collections.abc import Mapping
 
 from msgspec import field
@@ -214,6 +215,10 @@ class Unplaced(Value, frozen=True, kw_only=True):
     reason: str = ""
     #: The most frequent first.
     shortages: tuple[Shortage, ...] = ()
+
+
+#: Beginning of `Forecast.about` for the loss of nodes.
+LOSE = "lose "
 
 
 class Forecast(Value, frozen=True, kw_only=True):
@@ -433,6 +438,45 @@ class RebalanceMove(Value, frozen=True, kw_only=True):
     order: str = ""
 
 
+class NotePart(Value, frozen=True):
+    """A piece of a note's text."""
+
+    text: str
+    #: It is a command that works as typed.
+    is_command: bool = False
+    #: The parameters of a simulation that have the effect which the text names, each KEY=VALUE.
+    settings: tuple[str, ...] = ()
+
+    def format(self, flag: str = "") -> str:
+        """Return the text. With a `flag` such as --candidate-set, that flag with each setting replaces it."""
+        if flag and self.settings:
+            return shlex.join(word for setting in self.settings for word in (flag, setting))
+        return f"'{self.text}'" if self.is_command else self.text
+
+
+class RebalanceNote(Value, frozen=True):
+    """Why tasks do not move, and what would let them. `str` returns the text for users."""
+
+    #: "short-node", "overload", "make-room" or "hidden-move".
+    code: str
+    #: What is wrong, such as "w1 stays empty"; empty if the parts say it.
+    state: str
+    parts: tuple[NotePart, ...]
+
+    @classmethod
+    def of(cls, code: str, state: str, *parts: NotePart | str) -> "RebalanceNote":
+        """Return a note. A string stands for a part that is only text."""
+        return cls(code, state, tuple(NotePart(part) if isinstance(part, str) else part for part in parts))
+
+    def format(self, flag: str = "") -> str:
+        """Return the text; see `NotePart.format`."""
+        text = "".join(part.format(flag) for part in self.parts)
+        return f"{self.state}: {text}" if self.state else text
+
+    def __str__(self) -> str:
+        return self.format()
+
+
 class RebalanceKept(Value, frozen=True, kw_only=True):
     """An unbalanced service or task that the plan does not move, and the reason."""
 
@@ -609,3 +653,5 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     turns_end: Instant | None = None
     #: Which nodes stay far below their share of the tasks, and the command that would refill them; or empty.
     advice: str = ""
+    #: The same in parts. Managers before 0.8.0 send none.
+    advice_note: RebalanceNote | None = None

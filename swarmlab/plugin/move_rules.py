@@ -12,6 +12,8 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE = "one-replica", "volumes", "jobs", "unknown-image"
 NODE_ADDRESS = "node-address"
 
+#: A value of the reasons that suggest this flag.
+SHARED_FLAG = "--shared"
 #: Why tasks of global services and jobs do not move.
 NOT_REPLICATED = api.Reason("policy", "only tasks of replicated services are moved")
 ONLY_REPLICA = api.Reason(
@@ -118,8 +120,8 @@ class MoveRules:
             return api.Reason(
                 "volume", "it has a local {} at {}; mount shared storage there, or {}", (kind, target, way_out)
             )
-        text = "it has a local {} at {} ({}); --shared or {} names storage that all nodes share, and {}"
-        return api.Reason("volume", text, (kind, target, source, self.SHARED, way_out))
+        text = "it has a local {} at {} ({}); {} or {} names storage that all nodes share, and {}"
+        return api.Reason("volume", text, (kind, target, source, SHARED_FLAG, self.SHARED, way_out))
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:
         """Return the first of the task's `local_volumes` that no label or setting declares as shared."""

@@ -247,7 +247,7 @@ class _Suite:
         except LimitExceeded:
             raise
         except api.PluginError as error:
-            text, has_raised = str(error), error.message.startswith("raised ")
+            text, has_raised = str(error), error.message.startswith(api.RAISED)
             # A plan that does not fit is never excused.
             if case.oddity and UNUSUAL in self._results and (has_raised or error.hook != "place"):
                 name = UNUSUAL

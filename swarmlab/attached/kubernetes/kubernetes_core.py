@@ -21,6 +21,7 @@ from swarmlab.framework.component import Component, Event, effect_handler
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host, Strategy
+from swarmlab.scheduling.scheduler.explain.explain import describe_running
 from swarmlab.scheduling.scheduler.scheduler import TICK, Scheduler
 from swarmlab.serving.attached_core import AttachedCore
 
@@ -177,7 +178,8 @@ class KubernetesCore(AttachedCore):
         if lack is None:
             return explanation
         wanted = explanation.wanted + lack.lacking
-        summary = explanation.summary.replace(f" of {explanation.wanted} run", f" of {wanted} run", 1)
+        rest = explanation.summary.removeprefix(describe_running(explanation.running, explanation.wanted))
+        summary = describe_running(explanation.running, wanted) + rest
         return replace(explanation, wanted=wanted, summary=f"{summary}; {lack}")
 
     def with_pod_facts(self, status: api.KubernetesStatus) -> api.KubernetesStatus:

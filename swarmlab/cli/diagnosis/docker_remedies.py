@@ -8,8 +8,8 @@ from swarmlab.scheduling.rebalancer.guards.mount_order import write_mount_order_
 
 #: The commands in a remedy that change the swarm. `docker` has them with the same words.
 _CHANGE = re.compile(r"'swarmlab (?=node (rm|promote|demote)|service (update|rollback)|network create|swarm ca)")
-#: Advice to change a service, other than by the restart of all of its tasks.
-_SERVICE_CHANGE = re.compile(r"service update(?! --force)|label the services|fits if")
+#: The command and the labels that change a service, other than by the restart of all of its tasks.
+_SERVICE_CHANGE = re.compile(r"service update(?! --force)|swarmlab\.rebalance\.\w+=")
 #: Docker's managers without a quorum answer with one of these.
 _NO_QUORUM = ("does not have a leader", "DeadlineExceeded")
 
@@ -22,9 +22,11 @@ def with_docker_commands(text: str, status: api.LabStatus) -> str:
     return _CHANGE.sub("'docker ", text).replace("'docker network create", "'docker network create --driver overlay")
 
 
-def find_update_notes(advice: str, status: api.LabStatus, services: Sequence[api.Service]) -> list[str]:
+def find_update_notes(
+    advice: str, status: api.LabStatus, services: Sequence[api.Service], *, changes_spec: bool = False
+) -> list[str]:
     """Return how to follow the advice without a restart, if `docker service update` would cause one."""
-    is_needed = status.attached and status.kubernetes is None and _SERVICE_CHANGE.search(advice)
+    is_needed = status.attached and status.kubernetes is None and (changes_spec or _SERVICE_CHANGE.search(advice))
     return list(write_mount_order_note(services, advice)) if is_needed else []
 
 

@@ -373,9 +373,10 @@ def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Ite
             f"{format_instant(failure.at)[:19]}Z, and is not repeated: {failure.why}",
             "remove the cause; then 'swarmlab rebalance resume' or a new spec of its tasks allows another try",
         )
-    if status.advice:
-        state, _, steps = status.advice.partition(": ")
-        yield problem(state, steps)
+    if note := status.advice_note:
+        yield problem(note.state, "".join(part.format() for part in note.parts))
+    elif status.advice:
+        yield problem("nodes stay short of tasks", status.advice)
     if status.unknown_images:
         services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
         yield problem(

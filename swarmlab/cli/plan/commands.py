@@ -236,7 +236,7 @@ def summary(forecast: api.Forecast) -> str:
 
 
 _LOSSES: tuple[Column[api.Forecast], ...] = (
-    Column("LOST", lambda one: one.about.removeprefix("lose ")),
+    Column("LOST", lambda one: one.about.removeprefix(api.LOSE)),
     Column("MOVED", lambda one: str(sum(shift.tasks for shift in one.shifts if shift.from_node and shift.to_node))),
     Column("GONE", lambda one: str(sum(shift.tasks for shift in one.shifts if not shift.to_node))),
     Column("NO NODE", lambda one: str(sum(pending.tasks - pending.before for pending in one.unplaced))),

@@ -53,7 +53,7 @@ def describe_what_if(what: api.WhatIf, view: Snapshot) -> str:
         f"scale {_service_name(api.ServiceId(word), view)}={count}" for word, count in sorted(what.replicas.items())
     ]
     parts += [f"drain {_hostnames(what.drained, view)}"] if what.drained else []
-    parts += [f"lose {_hostnames(what.failed, view)}"] if what.failed else []
+    parts += [api.LOSE + _hostnames(what.failed, view)] if what.failed else []
     parts += [f"add {template.count} node{'' if template.count == 1 else 's'}" for template in what.added]
     parts += [f"strategy {what.strategy}"] if what.strategy else []
     return "; ".join(parts) or "nothing"

@@ -304,7 +304,7 @@ class DecisionCore(ManagerWiring, ABC):
         """Recent failures of tasks and losses of nodes, as the scheduler has counted them."""
         return self._scheduler.failure_history
 
-    def explain_standstill(self) -> tuple[str, ...]:
+    def explain_standstill(self) -> tuple[api.RebalanceNote, ...]:
         """Return why nodes stay empty or overloaded, and why tasks wait that a move would free."""
         return self._rebalancer.automatic.explain_standstill(self._clock())
 

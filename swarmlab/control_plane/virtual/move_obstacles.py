@@ -1,8 +1,7 @@
 """Finds what held back the moves of a simulation: halts, spent budgets, refusals, and the end of the run."""
 
-import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import field
@@ -14,9 +13,6 @@ from swarmlab.framework.store import Snapshot
 
 #: Among the parameters of a run, the settings of the rebalancer begin with this.
 SETTING_PREFIX = "rebalancer."
-#: Part of the reason of the one halt that comes at the first plan, whatever `halt-after` is.
-_UNCOUNTED_HALT = "right after its last plan"
-_BUDGET_OWNER = re.compile(r"budget of (?:the |a )?(cluster|service|node)")
 
 
 class MoveObstacles(api.Value, frozen=True, kw_only=True):
@@ -25,6 +21,8 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
     #: Reason and second of the first halt; empty if there was none.
     halt: str = ""
     halt_seconds: float = 0.0
+    #: It came at the first plan that reversed another, whatever `halt-after` is.
+    is_reversal: bool = False
     #: {setting of a budget that held back a move: its limit, such as "100 moves in 10m"}
     budgets: Mapping[str, str] = field(default_factory=dict)
     #: {code of a reason: number of tasks with a move that was refused for it, in any number of plans}
@@ -38,12 +36,18 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
     waits: tuple[str, ...] = ()
     #: Why nodes are empty or overloaded at the end, and why tasks wait that a move would free.
     standstill: tuple[str, ...] = ()
+    #: The same in parts. Runs before 0.8.0 have none.
+    standstill_notes: tuple[api.RebalanceNote, ...] = ()
+
+    def list_standstill(self) -> Sequence[api.RebalanceNote]:
+        """Return `standstill_notes`, also of an earlier run."""
+        return self.standstill_notes or [api.RebalanceNote.of("", "", text) for text in self.standstill]
 
     def describe_halt(self) -> str:
         """Return a clause that lacks its subject; empty without a halt."""
         when = format_duration(api.seconds(round(self.halt_seconds)))
         remedy = f"--set {SETTING_PREFIX}halt-after=N allows more such plans"
-        if _UNCOUNTED_HALT in self.halt:
+        if self.is_reversal:
             remedy = "no setting allows that"
         return self.halt and f"was halted after {when} ({self.halt}; {remedy})"
 
@@ -74,7 +78,7 @@ class ObstacleCounter:
 
     def __init__(self, warmup: int = 0) -> None:
         self._warmup = warmup
-        self._halt = ("", 0.0)
+        self._halt = ("", 0.0, False)
         self._budgets: dict[str, str] = {}
         #: (code, task)
         self._refused: set[tuple[str, str]] = set()
@@ -86,7 +90,7 @@ class ObstacleCounter:
     def on_record(self, at: api.Duration, event: str, fields: Mapping[str, Any]) -> None:
         """Count an event of the log."""
         if event == "rebalance-halted" and not self._halt[0]:
-            self._halt = str(fields["reason"]), at / api.SECOND
+            self._halt = str(fields["reason"]), at / api.SECOND, bool(fields.get("reversal"))
         elif event == "rebalance-move":
             self._failed += at >= self._warmup and fields["outcome"] == "failed"
         elif event == "rebalance-plan":
@@ -94,19 +98,21 @@ class ObstacleCounter:
             self._postponed_at = at if "budget" in fields else None
             if at >= self._warmup:
                 self._refused.update((move.get("code", "other"), move["task"]) for move in fields["refused"])
-                for text in (fields.get("budget", ""), *(move["why"] for move in fields["refused"])):
-                    if owner := _BUDGET_OWNER.search(text):
-                        self._budgets[f"{owner[1]}-moves"] = text.rpartition(" of ")[2]
+                self._budgets.update(fields.get("budgets", {}))
 
-    def finish(self, view: Snapshot, elapsed: api.Duration, standstill: tuple[str, ...] = ()) -> MoveObstacles:
+    def finish(
+        self, view: Snapshot, elapsed: api.Duration, standstill: tuple[api.RebalanceNote, ...] = ()
+    ) -> MoveObstacles:
         """Return the obstacles of a run that ends with this state at this time."""
         found = MoveObstacles(
             halt=self._halt[0],
             halt_seconds=self._halt[1],
+            is_reversal=self._halt[2],
             budgets=dict(sorted(self._budgets.items())),
             refused=dict(Counter(sorted(code for code, _ in self._refused)).most_common()),
             failed=self._failed,
-            standstill=standstill,
+            standstill=tuple(map(str, standstill)),
+            standstill_notes=standstill,
         )
         if not self._has_plans and not view.by_name(api.Extension, "swarmlab.rebalancer"):
             return found

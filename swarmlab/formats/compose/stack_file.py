@@ -262,7 +262,7 @@ def parse_stack(document: YamlDocument, stack: str) -> Stack:
         secrets=secrets,
         configs=configs,
         networks=tuple(sorted(networks.values())),
-        warnings=(*document.warnings, *document.dotenv_warnings()),
+        warnings=tuple(each.text for each in (*document.warnings, *document.dotenv_warnings())),
         network_specs=network_specs,
     )
 

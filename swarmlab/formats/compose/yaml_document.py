@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar, get_args, get_type_hints
+from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_type_hints
 
 import yaml
 from msgspec.structs import replace
@@ -29,6 +29,18 @@ _NULL_TAG = "tag:yaml.org,2002:null"
 
 #: The name of a variable at the begin of a line of `.env`.
 _ASSIGNMENT = re.compile(r"^\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*[=:]", re.MULTILINE)
+
+
+#: "unset": a variable is not set. "dotenv": only `.env` sets it. "documents": a file has several.
+WarningCode = Literal["unset", "dotenv", "documents", "other"]
+
+
+class FileWarning(NamedTuple):
+    """A warning about the value at `key`, or about a whole file. The text begins with its place."""
+
+    code: WarningCode
+    key: str
+    text: str
 
 
 class _TabLoader(YamlLimits, yaml.SafeLoader):
@@ -100,7 +112,7 @@ class YamlDocument:
         self.variables = variables
         #: Names of the files: this one, and those that are laid over it.
         self.files = [name]
-        self.warnings: list[str] = []
+        self.warnings: list[FileWarning] = []
         self._root = self._read_first_document(name, text)
         #: Variables that the file uses and that only `.env` sets.
         self._only_in_dotenv: dict[str, None] = {}
@@ -110,7 +122,12 @@ class YamlDocument:
         """Return the first document of a file, the only one that docker reads; None if the file is empty."""
         documents = _compose(name, text)
         if len(documents) > 1:
-            self.warn(documents[1].start_mark, "", "ignored from here on: only the first document of a file is read")
+            self.warn(
+                documents[1].start_mark,
+                "",
+                "ignored from here on: only the first document of a file is read",
+                "documents",
+            )
         return documents[0] if documents else None
 
     def root(self) -> "Section":
@@ -134,11 +151,11 @@ class YamlDocument:
         """Return an error with the place in the file."""
         return InvalidInput(self._at(mark, key, message))
 
-    def warn(self, mark: yaml.Mark, key: str, message: str) -> None:
+    def warn(self, mark: yaml.Mark, key: str, message: str, code: WarningCode = "other") -> None:
         """Add a warning, once."""
-        text = self._at(mark, key, message)
-        if text not in self.warnings:
-            self.warnings.append(text)
+        warning = FileWarning(code, key, self._at(mark, key, message))
+        if warning not in self.warnings:
+            self.warnings.append(warning)
 
     def _at(self, mark: yaml.Mark, key: str, message: str) -> str:
         return f"{mark.name}:{mark.line + 1}: {key}: {message}" if key else f"{mark.name}:{mark.line + 1}: {message}"
@@ -155,13 +172,15 @@ class YamlDocument:
             used = re.findall(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)", text.replace("$$", ""))
             self._only_in_dotenv.update(dict.fromkeys(name for name in used if name in self._dotenv))
 
-    def dotenv_warnings(self) -> list[str]:
+    def dotenv_warnings(self) -> list[FileWarning]:
         """Return a warning if variables are only set in `.env`, which `docker stack deploy` does not read either."""
         if not self._only_in_dotenv:
             return []
         path = self.base / ".env"
         names = ", ".join(self._only_in_dotenv)
-        return [f"{path} is not read, but sets {names}; load it first: set -a; . {path}; set +a"]
+        return [
+            FileWarning("dotenv", "", f"{path} is not read, but sets {names}; load it first: set -a; . {path}; set +a")
+        ]
 
 
 class Item:
@@ -225,7 +244,7 @@ class Item:
             self.document.check_dotenv(self.node.value)
 
         def warn(name: str) -> None:
-            self.warn(f"variable {name} is not set and becomes empty")
+            self.document.warn(self.node.start_mark, self.key, f"variable {name} is not set and becomes empty", "unset")
 
         with self.errors():
             return interpolate(self.node.value, self.document.variables, warn)
@@ -498,7 +517,7 @@ def latest_values(
     for item, values, warnings in read:
         kept = [value for value in values if all(latest[key] == item.file_number for key in keys(value))]
         if values and not kept:
-            item.document.warnings = [text for text in item.document.warnings if text not in warnings]
+            item.document.warnings = [each for each in item.document.warnings if each not in warnings]
         found += kept
     return found
 

@@ -1,6 +1,5 @@
 """Completes a report: why a candidate moved nothing or made no difference, and the commands that run the winner."""
 
-import re
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -15,8 +14,6 @@ from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_clu
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.registry import MOVER
 
-#: What the rebalancer's notes call the setting for shared storage, which is no flag of `ab`.
-_SHARED = re.compile(r"--shared(?= or )|the setting shared")
 _FAILURES = "| failures:mtbf=8h,mttr=10m"
 
 
@@ -34,15 +31,6 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
     return _with_commands(replace(report, comparisons=tuple(comparisons)), trial, own)
 
 
-def to_flags_of_ab(note: str, flag: str) -> str:
-    """Return a note of the rebalancer with `flag`, such as --candidate-set, for each setting that it suggests."""
-    note = note.replace("--set ", f"{flag} ").replace("(in a simulation, ", "(here, ")
-    note = re.sub(
-        r"the label swarmlab\.rebalance\.(allow=[\w-]+) lets it move", rf"\g<0>, and so does {flag} rebalancer.\1", note
-    )
-    return _SHARED.sub(f"{flag} rebalancer.shared=PATH", note)
-
-
 def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     """Return why an arm that can move tasks has moved none; empty if it has, or if the runs do not show why."""
     if not runs or any(run.metrics.get("moves") != 0 for run in runs):
@@ -50,10 +38,10 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     first, has_warmup = f"{arm.label} moved no task", runs[0].run.warmup > 0
     if has_warmup:
         first += " after the warm-up"
-    notes = [(run.run.seed, note) for run in runs for note in run.held_back.standstill]
+    notes = [(run.run.seed, note) for run in runs for note in run.held_back.list_standstill()]
     if notes:
-        seed, note = next((one for one in notes if "--set " in one[1]), notes[0])
-        return f"{first}. At the end of seed {seed}, {to_flags_of_ab(note, '--candidate-set')}."
+        seed, note = next((one for one in notes if any(part.settings for part in one[1].parts)), notes[0])
+        return f"{first}. At the end of seed {seed}, {note.format('--candidate-set')}."
     if any(run.held_back.refused or run.held_back.halt or run.held_back.budgets or run.held_back.waits for run in runs):
         return ""  # The caveats and the notes have these.
     if any(run.held_back.is_cut_off for run in runs):

@@ -112,6 +112,9 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     summary: str = ""
     #: Sentences that name an aim which the user has not named, and say how to name another; or empty.
     aim_summary: str = ""
+    #: Another metric in which the candidate gains much, and the last of those sentences, which suggests it.
+    suggested_metric: str = ""
+    suggestion: str = ""
     #: Why no seed can show a difference; empty if one may.
     cannot_differ: str = ""
     #: Sentences with the first placement in which the arms differ, and with the commonest cause of waits; or empty.

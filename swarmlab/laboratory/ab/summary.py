@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
@@ -41,11 +43,11 @@ def _describe_price(comparison: Comparison, sentence: str) -> str:
     return f", {'at the price of' if moves.difference > 0 else 'with'} {new} move{'s' * (new != '1')} instead of {old}"
 
 
-def describe_aim(comparison: Comparison) -> str:
-    """Return `Comparison.aim_summary`."""
+def with_aim_summary(comparison: Comparison) -> Comparison:
+    """Return the comparison with `aim_summary` and its suggestion."""
     aim = comparison.aim
     if aim is None or aim.source == "named":
-        return ""
+        return comparison
     words = join_texts([_describe_wanted(name) for name in aim.names])
     if aim.source == "assumed":
         origin = f", which is that of {join_texts(aim.owners)}" if aim.owners else ""
@@ -58,7 +60,9 @@ def describe_aim(comparison: Comparison) -> str:
         first, remedy = f"The aim is {words}{origin}", "Name another with --metric"
     if aim.beside:
         first += f", and also {join_texts([_describe_wanted(name) for name in aim.beside])}"
-    return ". ".join([first, *aim.unusable, remedy, *_suggest_metric(comparison)]) + "."
+    metric, suggestion = _suggest_metric(comparison)
+    summary = ". ".join([first, *aim.unusable, remedy, suggestion]).rstrip()
+    return replace(comparison, aim_summary=summary, suggested_metric=metric, suggestion=suggestion)
 
 
 def _describe_wanted(aim: str) -> str:
@@ -68,10 +72,10 @@ def _describe_wanted(aim: str) -> str:
     return f"a {better} value of {metric}"
 
 
-def _suggest_metric(comparison: Comparison) -> list[str]:
-    """Return a sentence with the flag that judges the largest gain outside the verdict, if there is a great one."""
+def _suggest_metric(comparison: Comparison) -> tuple[str, str]:
+    """Return the metric with the largest gain outside the verdict, if there is a great one, and a sentence about it."""
     if any(effect.role == "harm" and effect.counts and effect.verdict == WORSE for effect in comparison.effects):
-        return []  # The flag would hide the harm.
+        return "", ""  # The flag would hide the harm.
     judged = {metric_family(effect.metric) for effect in comparison.effects if effect.role}
     gains = []
     for effect in comparison.effects:
@@ -83,10 +87,10 @@ def _suggest_metric(comparison: Comparison) -> list[str]:
         if is_great and (effect.verdict == BETTER or is_possible):
             gains.append(effect)
     if not gains:
-        return []
+        return "", ""
     best = min(gains, key=lambda one: (not one.is_own, one.metric not in _PREFERRED, _order_by_change(one)))
     name = best.metric if best.better else f"{best.metric}:{'lower' if best.difference < 0 else 'higher'}"
-    return [f"--metric {name} would judge that {describe_change(best)}"]
+    return name, f"--metric {name} would judge that {describe_change(best)}."
 
 
 def summary_lines(comparison: Comparison) -> list[str]:

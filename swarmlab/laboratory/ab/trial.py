@@ -25,12 +25,11 @@ from swarmlab.laboratory.ab.site_replay import (
     to_mean_waits,
     to_metric_name,
 )
-from swarmlab.laboratory.ab.summary import describe_aim, describe_objection, verdict_sentence
+from swarmlab.laboratory.ab.summary import describe_objection, verdict_sentence, with_aim_summary
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
-from swarmlab.laboratory.experiment.run_start import END_NOTE, START_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 from swarmlab.plugin.hosting.registry import MOVER
 
@@ -348,7 +347,7 @@ class Trial:
     def _notes(self) -> tuple[str, ...]:
         """Return the notes of each arm's first run. Those of other seeds are similar."""
         found: dict[tuple[int, str], list[str]] = {}
-        of_input: set[str] = set()
+        of_input, of_placement = set[str](), set[str]()
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 # The first sentence has the halts and budgets of all seeds.
@@ -356,11 +355,12 @@ class Trial:
                 for note in (note for note in run.notes if not note.endswith(caveats)):
                     found.setdefault((seed, note), []).append(arm.label)
                 of_input.update(run.reasons.input_notes if run.reasons else ())
+                of_placement.update(run.reasons.placement_notes if run.reasons else ())
         shared = of_input & {note for (_, note), arms in found.items() if len(arms) == len(self._arms)}
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
             found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
         # A short report has only the first notes.
-        ordered = sorted(found.items(), key=lambda item: not item[0][1].startswith((START_NOTE, END_NOTE)))
+        ordered = sorted(found.items(), key=lambda item: item[0][1] not in of_placement)
         return tuple(
             note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}" for (seed, note), arms in ordered
         )
@@ -409,9 +409,8 @@ class Trial:
             )
             comparison = replace(comparison, summary=summary)
         return replace(
-            comparison,
+            with_aim_summary(comparison),
             candidate=candidate.name,  # Only the sentences have its title.
-            aim_summary=describe_aim(comparison),
             first_difference=self._differences.describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),

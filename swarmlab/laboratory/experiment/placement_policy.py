@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.errors import RAISED
 from swarmlab.plugin import (
     FAILURES,
     ClusterView,
@@ -191,7 +192,7 @@ def save_policy(
         scores = np.asarray(policy.scorer(example, policy.weights))
     except Exception as error:
         raise api.PluginError(
-            str(path), scorer.__name__, f"raised {api.summarize_exception(error, str(path))}"
+            str(path), scorer.__name__, f"{RAISED} {api.summarize_exception(error, str(path))}"
         ) from error
     wanted = example["action_mask"].shape
     if scores.shape != wanted:

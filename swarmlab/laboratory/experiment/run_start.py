@@ -20,8 +20,6 @@ from swarmlab.plugin.hosting.loading import to_plugin_name
 from swarmlab.plugin.hosting.usage_history import slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 
-#: First words of the notes about the start and about the end of a run.
-START_NOTE, END_NOTE = "The start is ", "Tasks on each node at the end"
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
 SETTLING = api.HOUR
 #: Most nodes that a note lists.
@@ -59,7 +57,7 @@ def describe_empty_start(run: Run, trace: Trace) -> list[str]:
     why = "nothing arrives, fails or moves, so a strategy would have no task to place"
     if run.start == "empty":
         why = "the version of one arm cannot begin with a placement"
-    return [f"{START_NOTE}an empty cluster, and not the placement in {trace.start.source}: {why}"]
+    return [f"The start is an empty cluster, and not the placement in {trace.start.source}: {why}"]
 
 
 def describe_unknown_start(run: Run, trace: Trace, given: TraceStart | None) -> list[str]:
@@ -74,7 +72,7 @@ def describe_unknown_start(run: Run, trace: Trace, given: TraceStart | None) -> 
     if given and (given.containers or len(given.names) > 1):
         return []  # Another note says why the machines do not fit these nodes.
     remedy = "list the pods or tasks with their nodes, or add a log of `docker stats` for each node"
-    return [f"{START_NOTE}an empty cluster, since the input does not say where the tasks run now; {remedy}"]
+    return [f"The start is an empty cluster, since the input does not say where the tasks run now; {remedy}"]
 
 
 def _is_own_cluster(trace: Trace) -> bool:
@@ -88,7 +86,7 @@ def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
     listed = ", ".join(f"{name} {count:,}" for name, count in list(counts.items())[:_LISTED])
     if len(counts) > _LISTED:
         listed += ", ..."
-    text = f"{START_NOTE}the placement in {trace.start.source} ({listed})"
+    text = f"The start is the placement in {trace.start.source} ({listed})"
     if rest := len(trace) - len(started):
         text += f", to which {rest:,} of {len(trace):,} tasks are added"
     return f"{text}; {REDEPLOY} begins with empty nodes"
@@ -105,7 +103,7 @@ def describe_end(trace: Trace, started: Mapping[int, StartedTask], view: Snapsho
     before, now = _count_started(trace, started), Counter(names.get(task.node_id) for task in _list_present(view))
     changed = set(sorted(before, key=lambda name: -abs(now[name] - before[name]))[:_LISTED])
     listed = ", ".join(f"{name} {now[name]:,}" for name in before if name in changed)
-    text = f"{END_NOTE}: {listed}"
+    text = f"Tasks on each node at the end: {listed}"
     if len(before) > _LISTED:
         text += f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
     if is_moving:

@@ -191,6 +191,8 @@ class RunReasons(api.Value, frozen=True):
     placeless: str = ""
     #: Whether tasks began on the nodes that the input names.
     has_start: bool = False
+    #: Those notes of the run that say where tasks are at its start and at its end.
+    placement_notes: tuple[str, ...] = ()
 
 
 class JobClassResult(NamedTuple):

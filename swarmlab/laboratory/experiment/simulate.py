@@ -312,10 +312,10 @@ def simulate_trace(
         rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
         standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
-        notes = [*held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
+        placements = [*prepared.start_notes]
         if prepared.started and rebalancer and is_static(run, trace):
-            notes.insert(0, describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off))
-        notes = [*prepared.start_notes, *notes]
+            placements.append(describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off))
+        notes = [*placements, *held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
         result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
@@ -326,6 +326,7 @@ def simulate_trace(
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
+            reasons = replace(reasons, placement_notes=tuple(placements))
             too_large = int(prepared.rejected.sum())
             placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed)
             result = replace(result, reasons=replace(reasons, placeless=placeless, has_start=bool(prepared.started)))
@@ -464,13 +465,14 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     elif not is_wanted and player.progress.unstarted and not trace.jobs:
         return result
     if waiting := count_waiting(trace, player.progress.times, cluster.elapsed):
-        why = "the run ended" if is_long or result.done < 1 or cluster.elapsed == run.horizon else "nothing could start"
+        has_ended = is_long or result.done < 1 or cluster.elapsed == run.horizon
+        why = "the run ended" if has_ended else "nothing could start"
         notes.append(
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
         )
         last_events = {event.machine: event.event for event in trace.events}
-        if why == "nothing could start" and (down := [*last_events.values()].count("stop")):
+        if not has_ended and (down := [*last_events.values()].count("stop")):
             notes.append(
                 f"Machines that stop and do not return: {down:,}. The step `failures` repairs none after its `span`"
             )

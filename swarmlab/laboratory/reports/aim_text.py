@@ -1,6 +1,5 @@
 """The sentences about the aim, for reports with several candidates or workloads. Each aim is named once."""
 
-import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -8,9 +7,6 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.summary import join_texts, summary_lines
 from swarmlab.laboratory.ab.trial import TrialReport
-
-#: The sentence that suggests another aim, with its flag. One example is enough for each flag.
-_SUGGESTION = re.compile(r" (--metric \S+) would judge .*")
 
 
 class _Subject(NamedTuple):
@@ -35,22 +31,22 @@ def without_aims(report: TrialReport) -> TrialReport:
 
 def aim_lines(reports: Sequence[TrialReport], workloads: Sequence[str] = ("",)) -> list[str]:
     """Return the sentences about the aim. Those that hold only for some comparisons begin with their names."""
-    summaries = {
-        _Subject(workload, comparison.candidate): comparison.aim_summary
+    comparisons = {
+        _Subject(workload, comparison.candidate): comparison
         for workload, report in zip(workloads, reports, strict=True)
         for comparison in report.comparisons
         if comparison.effects
     }
     subjects: dict[str, list[_Subject]] = {}
     suggestions: dict[str, tuple[str, _Subject]] = {}
-    for subject, summary in summaries.items():
-        if summary:
-            subjects.setdefault(_SUGGESTION.sub("", summary), []).append(subject)
-        if found := _SUGGESTION.search(summary):
-            suggestions.setdefault(found[1], (found[0].lstrip(), subject))
+    for subject, one in comparisons.items():
+        if one.aim_summary:
+            subjects.setdefault(one.aim_summary.removesuffix(one.suggestion).rstrip(), []).append(subject)
+            if one.suggestion:  # One example is enough for each metric.
+                suggestions.setdefault(one.suggested_metric, (one.suggestion, subject))
     for sentence, subject in suggestions.values():
         subjects[sentence] = [subject]
-    return [_describe_subjects(some, list(summaries)) + text for text, some in subjects.items()]
+    return [_describe_subjects(some, list(comparisons)) + text for text, some in subjects.items()]
 
 
 def _describe_subjects(some: Sequence[_Subject], every: Sequence[_Subject]) -> str:

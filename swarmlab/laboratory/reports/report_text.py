@@ -3,9 +3,9 @@
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import groupby, islice
 
+from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.formats.notation.terminal import printable
-from swarmlab.laboratory.ab.advice import to_flags_of_ab
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
@@ -15,7 +15,7 @@ from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.laboratory.traces.trace import LATE_ARRIVALS, OVERRUNS, SHIFTED_TIMES
+from swarmlab.laboratory.traces.trace import LATE_ARRIVALS, NOT_MODELLED, OVERRUNS, SHIFTED_TIMES
 
 #: Maximum number of notes in a report.
 NOTES = 5
@@ -205,7 +205,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     shown, more = notes[:NOTES], "not shown"
     if is_about_site(plan.arms) and is_short:
         shown = [note for note in notes if not any(words in note for words in _ROUTINE)]
-        shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "in -o wide"
+        shown, more = sorted(shown, key=lambda note: NOT_MODELLED not in note)[:NOTES], "in -o wide"
     elif is_about_site(plan.arms):
         shown = notes[:_SITE_NOTES]
     found += [f"{note}." for note in shown]
@@ -218,17 +218,17 @@ def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str
     """Return the notes of the runs with the flags of `ab`, but without those about the standstill of these arms."""
     notes, baseline = [], report.plan.arms[0].name
     #: {note of the rebalancer: the arms that have it}
-    standstills: dict[str, set[str]] = {}
+    standstills: dict[api.RebalanceNote, set[str]] = {}
     for run in report.runs:
-        for text in run.held_back.standstill:
-            standstills.setdefault(text, set()).add(run.arm)
+        for each in run.held_back.list_standstill():
+            standstills.setdefault(each, set()).add(run.arm)
     for note in report.notes:
-        arms = next((arms for text, arms in standstills.items() if note.endswith(text)), None)
-        if arms is None:
+        standstill = next((each for each in standstills if note.endswith(str(each))), None)
+        if standstill is None:
             notes.append(note)
-        elif not arms <= set(explained):
+        elif not (arms := standstills[standstill]) <= set(explained):
             flag = "--candidate-set" if baseline not in arms else "--set" if len(arms) > 1 else "--baseline-set"
-            notes.append(to_flags_of_ab(note, flag))
+            notes.append(note.removesuffix(str(standstill)) + standstill.format(flag))
     return notes
 
 

@@ -310,6 +310,8 @@ MOST_LOST = 0.1
 #: End of the note about columns that the simulation itself does not act on.
 ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
 ONLY_FOR_SITES = "not used, except on the nodes of a slurm.conf"
+#: Part of the notes that a short report shows first.
+NOT_MODELLED = "not modelled"
 #: Notes that most logs get. A short report leaves them out.
 SHIFTED_TIMES = "times count from the first one"
 LATE_ARRIVALS = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"

@@ -5,6 +5,7 @@ from typing import Any, TypeVar
 
 from swarmlab import api
 from swarmlab.api import summarize_exception
+from swarmlab.api.errors import RAISED
 from swarmlab.plugin.hosting.circuit_breaker import (
     BreakerChange,
     CallCancelled,
@@ -263,7 +264,7 @@ class PluginCaller:
         elif isinstance(error, InvalidResult):
             fault = api.PluginError(plugin, hook, error.describe())
         else:
-            fault = api.PluginError(plugin, hook, f"raised {summarize_exception(error)}")
+            fault = api.PluginError(plugin, hook, f"{RAISED} {summarize_exception(error)}")
         if self.strict:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(fault)

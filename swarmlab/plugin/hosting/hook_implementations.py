@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import pluggy
 
 from swarmlab.api import PluginError, summarize_exception
+from swarmlab.api.errors import RAISED
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
 from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, has_plain_form, is_plain, list_arguments, to_column_hook
@@ -134,7 +135,7 @@ def call_registration_hook(manager: pluggy.PluginManager, hook: str, name: str) 
     try:
         return [result for found in own if (result := found.function()) is not None]
     except Exception as error:
-        raise PluginError(name, hook, f"raised {summarize_exception(error)}") from error
+        raise PluginError(name, hook, f"{RAISED} {summarize_exception(error)}") from error
 
 
 def require_hooks(plugin: Any, name: str) -> None:

@@ -57,6 +57,8 @@ class PluginNotes:
         self._version: object = None
         self._unread: NodeTable | None = None
         #: {strategy or plugin: {subject: note}}. An empty note is settled: its hook has had an effect.
+        #: {plugin: the service of its note "piled"}
+        self._piled: dict[str, str] = {}
         self._notes: defaultdict[str, dict[str, str]] = defaultdict(dict)
 
     def record(self, plugin: str | None, work: Callable[[], _T]) -> _T:
@@ -180,13 +182,13 @@ class PluginNotes:
                 notes["overruled"] = _describe_overruled(part, f"{what} for {_to_subject(group)}", strategy)
             if part.decides and part.kind == "tasks" and "!=" in term and worst < 1:
                 notes.setdefault("overruled", f"{what} could not be kept: no other node took {_to_subject(group)}")
-            piled = notes.get("piled", "").partition(f" of {group.service_name} on ")[2]
-            if piled and not _is_pile(group, view, placement):
+            if "piled" in notes and self._piled[plugin] == group.service_name and not _is_pile(group, view, placement):
                 del notes["piled"]  # The service has grown beyond that node.
             if "piled" not in notes and strategy.aim != "pack" and _is_pile(group, view, placement):
                 others = np.delete(part.values, placement.nodes)[np.delete(room, placement.nodes) > 0]
                 if len(others) and (is_own or others.max() < worst):
                     node = view.nodes.hostnames[placement.nodes.item()]
+                    self._piled[plugin] = group.service_name
                     notes["piled"] = (
                         f"{what} has put all replicas of {group.service_name} on {node}; to spread them, let a score "
                         "fall with node.count(task.service), or limit the replicas per node"

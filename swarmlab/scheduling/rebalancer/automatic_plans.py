@@ -217,7 +217,7 @@ class AutomaticPlans:
             needs_replan=self._timing.needs_replan or is_awaited,
         )
 
-    def explain_standstill(self, now: api.Instant) -> tuple[str, ...]:
+    def explain_standstill(self, now: api.Instant) -> tuple[api.RebalanceNote, ...]:
         """Return the `StandstillNotes` of the cluster as it is; none while moves are due, or without a proposer."""
         term, proposers = self._term, self._host.registry.proposers
         if (
@@ -236,9 +236,14 @@ class AutomaticPlans:
         hidden = (explain_hidden_moves(context, self._host, each, has_refusals=has_refusals) for each in proposers)
         return (*notes, *chain.from_iterable(hidden))
 
-    def read_advice(self, now: api.Instant) -> str:
+    @property
+    def is_reversal(self) -> bool:
+        """Whether the last plan would have reversed the one before it."""
+        return self._oscillation.is_reversal
+
+    def read_advice(self, now: api.Instant) -> api.RebalanceNote | None:
         """Return the note about the nodes that a step of the owner would refill; none while tasks move."""
-        return "" if self._term.executor.is_busy else self._find_short_nodes(now).note
+        return None if self._term.executor.is_busy else self._find_short_nodes(now).note
 
     def _find_short_nodes(self, now: api.Instant) -> ShortNodes:
         term = self._term
@@ -382,7 +387,7 @@ class AutomaticPlans:
         # The plan after these moves finds them again.
         self.short_nodes = ShortNodes() if plan.moves and self._term.mode != TRIAL else self._find_short_nodes(now)
         if self.short_nodes.note and self.short_nodes.places != before.places:
-            yield Record("node-short", {"reason": self.short_nodes.note})
+            yield Record("node-short", {"reason": str(self.short_nodes.note)})
 
     def _begin(self, plan: VettedPlan, context: VettingContext) -> Iterator[Effect]:
         """Record the plan, and begin it, unless it is a trial or oscillates."""

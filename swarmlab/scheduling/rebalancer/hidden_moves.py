@@ -11,7 +11,7 @@ from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
-from swarmlab.scheduling.rebalancer.standstill import MOST_NOTES, to_automatic_reason
+from swarmlab.scheduling.rebalancer.standstill import MOST_NOTES, to_note_parts
 
 
 class _LiftedRules(MoveRules):
@@ -29,7 +29,7 @@ class _LiftedRules(MoveRules):
 
 def explain_hidden_moves(
     context: VettingContext, host: Host, proposer: MoveProposer, *, has_refusals: bool
-) -> Iterator[str]:
+) -> Iterator[api.RebalanceNote]:
     """Yield one such move of each of a few services, with its guard. This calls the proposer, so do it after a run.
 
     `has_refusals`: the last plan has refused moves, which have their own note.
@@ -48,15 +48,12 @@ def explain_hidden_moves(
         if (move := next((each for each in moves if each.service not in rules.hidden), None)) is None:
             return
         rules.hidden.add(move.service)
-        why = (
-            to_automatic_reason(checks.check_departure(move))
-            or checks.permanent_objection(move)
-            or find_broken_rule(view, move)
-        )
+        why = checks.check_departure(move) or checks.permanent_objection(move) or find_broken_rule(view, move)
         if why or not (proposer.every or has_refusals):
             task, target = view.services[move.service].name, view.nodes.hostnames[view.nodes.index(move.to) or 0]
             text = why or (
                 "it is called when a node changes, and for other changes only at the interval rebalancer.drift; "
                 "rebalance_every = MINUTE adds regular calls"
             )
-            yield f"{proposer.name} would move {task}.{move.slot} to {target}, but {text}"
+            start = f"{proposer.name} would move {task}.{move.slot} to {target}, but "
+            yield api.RebalanceNote.of("hidden-move", "", start, *to_note_parts(text))

@@ -140,6 +140,7 @@ class ManualPlans(Struct, eq=False):
             strategy = join_names(self.host.registry.find_proposers())
         except api.PluginError as error:
             conflict = str(error)
+        advice = self.rebalancer.automatic.read_advice(now)
         return api.RebalanceStatus(
             mode=term.mode,
             strategy=strategy,
@@ -160,7 +161,8 @@ class ManualPlans(Struct, eq=False):
             moving=term.executor.is_busy,
             unknown_images=self._find_unknown_images(now),
             turns_end=state.turns_end if now < state.turns_end else None,
-            advice=self.rebalancer.automatic.read_advice(now),
+            advice=str(advice or ""),
+            advice_note=advice,
         )
 
     def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:

@@ -1,6 +1,6 @@
 """The notes of a plan: what its moves cost, and what nobody can promise for them."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
@@ -14,6 +14,8 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: A note names at most so many services.
 MOST_NAMES = 20
+#: Pieces of an `api.RebalanceNote`.
+NoteParts = tuple[api.NotePart | str, ...]
 
 
 def write_notes(moves: Sequence[Move], view: Snapshot, rules: SlotRules, now: api.Instant) -> tuple[str, ...]:
@@ -44,6 +46,16 @@ def write_usage_note(view: SchedulerView) -> Iterator[str]:
     )
     if names:
         yield f"no recent sample of the usage, so the memory is estimated: {format_names(names)}"
+
+
+def to_set_flags(*settings: str) -> api.NotePart:
+    """Return the flags that set these parameters of a simulation."""
+    return api.NotePart(api.NotePart("", settings=settings).format("--set"), settings=settings)
+
+
+def join_parts(clauses: Iterable[NoteParts]) -> NoteParts:
+    """Return the clauses with semicolons between them."""
+    return tuple(part for clause in clauses for part in ("; ", *clause))[1:]
 
 
 def format_names(names: Sequence[str], most: int = MOST_NAMES) -> str:

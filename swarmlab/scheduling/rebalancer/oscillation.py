@@ -41,6 +41,8 @@ class OscillationDetector:
     def __init__(self) -> None:
         #: {slot: its moves in a row that have only waited for a guard}; one within a chain counts `BUSY_FACTOR` times.
         self._restless: Counter[tuple[api.ServiceId, int]] = Counter()
+        #: Whether the last check has found a plan that reverses the one before, which no setting allows.
+        self.is_reversal = False
         self.end_chain()
 
     def end_chain(self) -> None:
@@ -68,6 +70,7 @@ class OscillationDetector:
             if found != self._expected:
                 self.end_chain()
             self._expected = found
+        self.is_reversal = False
         self._is_timed |= is_timed or context.trigger.kind == "schedule"
         sign = "" if self._is_timed else self._find_repetition(plan, context.state.settings.halt_after)
         sign = sign or self._find_restless_slot(plan, context)
@@ -97,6 +100,7 @@ class OscillationDetector:
             proposed = (*plan.moves, *plan.refused)
             back = sum((move.service, move.slot) in self._moved for move in proposed)
             if back and _after(self._changes[-1], proposed) == self._changes[-2]:
+                self.is_reversal = True
                 return f"moves {'a slot' if back == 1 else f'{back} slots'} back right after its last plan"
         self._repeats += bool(plan.moves) and _after(self._changes[-1], plan.moves) in self._changes
         return f"has returned to an earlier placement in {halt_after} plans" if self._repeats >= halt_after else ""

@@ -115,8 +115,8 @@ def to_plan_record(plan: VettedPlan, trigger: Trigger, number: int) -> Record:
             for move in plan.refused
         ],
     }
-    if spent := next((move.why for move in plan.refused if api.to_reason(move.why).code == "budget"), None):
-        fields["budget"] = str(spent)
+    if spent := [why for move in plan.refused if (why := api.to_reason(move.why)).code == "budget"]:
+        fields["budget"], fields["budgets"] = str(spent[0]), dict(why.values[:2] for why in spent)
     return Record("rebalance-plan", fields | ({"notes": list(plan.notes)} if plan.notes else {}))
 
 

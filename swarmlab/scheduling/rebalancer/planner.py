@@ -86,7 +86,7 @@ def plan_moves(
     after = draft.view.after(Moves(moves=moves))
     notes = StandstillNotes(after, context, proposers, plan)
     short = explain_short_nodes(after, context, host, proposers)
-    return plan._replace(notes=(*plan.notes, *notes.write(short, reads_usage=reads_usage)))
+    return plan._replace(notes=(*plan.notes, *map(str, notes.write(short, reads_usage=reads_usage))))
 
 
 def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:

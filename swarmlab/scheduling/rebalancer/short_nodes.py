@@ -5,7 +5,6 @@ brings is not estimated. The plan is made again with it, and without the guards 
 """
 
 import re
-import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache
@@ -16,13 +15,14 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.plugin import Counts, Move, NodeTable, Trigger
 from swarmlab.plugin.move_rules import ONE_REPLICA, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import takes_service_down
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
-from swarmlab.scheduling.rebalancer.notes import format_names
+from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
 from swarmlab.scheduling.scheduler.object_views import to_service_view
 
@@ -49,7 +49,7 @@ class ShortNodes(NamedTuple):
     """Nodes that a step would refill, by their places in the table, and the note about them."""
 
     places: tuple[int, ...] = ()
-    note: str = ""
+    note: api.RebalanceNote | None = None
 
 
 class _Remedy(NamedTuple):
@@ -108,11 +108,14 @@ def find_short_nodes(
     first = max(steps[:2], key=gains.__getitem__)
     # The best single step comes first. Both follow if it is not enough.
     needs_both = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
-    chosen = [first] * (gains[first] > 0) + [steps[-1]] * bool(needs_both or gains[first] <= 0)
+    chosen = [first] if gains[first] > 0 else []
+    if needs_both or not chosen:
+        chosen.append(steps[-1])
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
     names = sorted(nodes.hostnames[at] for at in places)
     share = max(int(best[places].sum()), int(find_shares(nodes)[places].sum()))
-    return ShortNodes(tuple(places), f"{format_state(names, int(has[places].sum()), share)}: {'; '.join(texts)}")
+    shortage = format_state(names, int(has[places].sum()), share)
+    return ShortNodes(tuple(places), api.RebalanceNote.of("short-node", shortage, *join_parts(texts)))
 
 
 def _list_steps(context: VettingContext) -> list[_Remedy]:
@@ -142,7 +145,7 @@ def _list_folders(source: str) -> set[str]:
     return set(map(str, (path, *path.parents))) - set(_PARENTS)
 
 
-def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingContext, form: str) -> str:
+def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingContext, form: str) -> NoteParts:
     """Return the command for a step, what it brings, and what it risks."""
     wider = PlanScope(allow=step.allow, shared=step.shared).widen(context).state.settings
     values = {"allow": wider.allow, "shared": wider.shared}
@@ -150,18 +153,17 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
     values = {
         key: text for key, text in values.items() if text and (getattr(step, key) or context.trigger.kind == "manual")
     }
+    pairs = [f"{key}={text}" for key, text in values.items()]
     if form == "flags":
-        command = shlex.join(word for key, text in values.items() for word in ("--set", f"rebalancer.{key}={text}"))
-    elif form == "set":
-        command = f"'swarmlab rebalance set {_join_words([f'{key}={text}' for key, text in values.items()])}'"
+        command = to_set_flags(*(f"rebalancer.{pair}" for pair in pairs))
     else:
-        words = [word for key, text in values.items() for word in (f"--{key}", text)]
-        command = f"'swarmlab rebalance apply {_join_words(words)}'"
-    risks = ["each service with one replica stops briefly when it moves"] * any(
-        takes_service_down(move, context.snapshot) for move in moves
-    )
-    risks += (f"moved tasks lose their data unless all nodes share {folder}" for folder in step.shared)
-    return f"{command} would bring {gain} task{'s' * (gain != 1)}" + f", but {' and '.join(risks)}" * bool(risks)
+        words = pairs if form == "set" else [word for key, text in values.items() for word in (f"--{key}", text)]
+        command = api.NotePart(f"swarmlab rebalance {form} {_join_words(words)}", is_command=True)
+    risks = [f"moved tasks lose their data unless all nodes share {folder}" for folder in step.shared]
+    if any(takes_service_down(move, context.snapshot) for move in moves):
+        risks.insert(0, "each service with one replica stops briefly when it moves")
+    effect = f" would bring {gain} {'task' if gain == 1 else 'tasks'}"
+    return command, f"{effect}, but {' and '.join(risks)}" if risks else effect
 
 
 def _join_words(words: Sequence[str]) -> str:

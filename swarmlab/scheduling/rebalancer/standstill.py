@@ -1,7 +1,7 @@
 """Says why a node stays short of tasks or overloaded, and why a task waits that one move would free."""
 
 from collections.abc import Collection, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice, zip_longest
 
 import numpy as np
 from msgspec.structs import replace
@@ -9,13 +9,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.move_rules import ONLY_REPLICA, SHARED_FLAG
 from swarmlab.plugin.nodes import OVERLOADED
 from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule, find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, VettingContext
-from swarmlab.scheduling.rebalancer.notes import format_names
+from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.short_nodes import SHORT, ShortNodes, find_shares, format_state
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -26,14 +27,26 @@ MOST_NOTES = MOST_REASONS = 3
 MOST_TRIES = 50
 #: Most waiting services that are examined.
 MOST_WAITING = 20
-_ONLY_REPLICA = api.Reason("policy", "it has one replica; the label swarmlab.rebalance.allow=one-replica lets it move")
-_LOCAL_DATA = "each has data on its node; the setting shared names storage that all nodes share"
-_MAKE_ROOM = "the setting make-room=true allows such moves (in a simulation, --set rebalancer.make-room=true)"
+_ONE_REPLICA = api.NotePart(
+    "the label swarmlab.rebalance.allow=one-replica", settings=("rebalancer.allow=one-replica",)
+)
+_SHARED = api.NotePart("the setting shared", settings=("rebalancer.shared=PATH",))
+_LOCAL_DATA = ("each has data on its node; ", _SHARED, " names storage that all nodes share")
+_MAKE_ROOM = (
+    "the setting make-room=true allows such moves (in a simulation, ",
+    to_set_flags("rebalancer.make-room=true"),
+    ")",
+)
 
 
-def to_automatic_reason(why: api.Reason | None) -> api.Reason | None:
+def to_note_parts(why: api.Reason | str) -> NoteParts:
     """Return the reason with a way out that suits automatic plans."""
-    return _ONLY_REPLICA if why == LEAVES_GAP else why
+    if why in (LEAVES_GAP, ONLY_REPLICA):
+        return "it has one replica; ", _ONE_REPLICA, " lets it move"
+    if isinstance(why, str) or SHARED_FLAG not in why.values:
+        return (str(why),)
+    values = (replace(_SHARED, text=value) if value == SHARED_FLAG else str(value) for value in why.values)
+    return tuple(filter(None, chain.from_iterable(zip_longest(why.text.split("{}"), values))))
 
 
 class StandstillNotes:
@@ -50,13 +63,13 @@ class StandstillNotes:
         refused, kept = (plan.refused, plan.kept) if plan else ((), ())
         # Where one of some tied tasks is refused, a rule refuses the others. The last reason of a service counts.
         by_rule_first = sorted(refused, key=lambda move: api.to_reason(move.why).code != "rule")
-        self._refused = {move.service: str(move.why) for move in by_rule_first}
+        self._refused = {move.service: move.why for move in by_rule_first}
         self._kept = {each.service: each.reason for each in kept}
         #: The reasons that keep tasks from a node for good, and those that name local data.
-        self._pinned, self._with_data = set[str](), set[str]()
+        self._pinned, self._with_data = set[NoteParts](), set[NoteParts]()
         self._planner = " and ".join(dict.fromkeys(each.name for each in proposers))
 
-    def write(self, short: ShortNodes, *, reads_usage: bool) -> Iterator[str]:
+    def write(self, short: ShortNodes, *, reads_usage: bool) -> Iterator[api.RebalanceNote]:
         """Yield all notes, that of `short` first. `reads_usage`: whether a proposer has read the measured usage."""
         yield from filter(None, [short.note])
         if any(each.aim == "spread" for each in self._proposers) and not self._view.cost_plugins:
@@ -66,8 +79,8 @@ class StandstillNotes:
         if not self._context.state.settings.make_room:
             yield from islice(self._write_waiting(), MOST_NOTES)
 
-    def _write_short(self, explained: Collection[int]) -> Iterator[str]:
-        nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[str, list[int]]()
+    def _write_short(self, explained: Collection[int]) -> Iterator[api.RebalanceNote]:
+        nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[NoteParts, list[int]]()
         crowded, shares = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist(), find_shares(nodes)
         is_short = nodes.ready & ((guests == 0) | (guests <= np.minimum(SHORT * shares, shares - 2))) & bool(crowded)
         names = nodes.hostnames if is_short.any() else ()
@@ -79,27 +92,33 @@ class StandstillNotes:
             why = self._join(
                 {
                     move: self._find_reason(move, np.arange(len(nodes)) == at)
-                    or self._kept.get(move.service, otherwise)
+                    or (self._kept.get(move.service, otherwise),)
                     for move in moves.values()
                 }
             )
             found.setdefault(why, []).append(at)
         for why, places in found.items():
             if why:
-                yield f"{format_state([names[at] for at in places], guests[places].sum(), shares[places].sum())}: {why}"
+                state = format_state([names[at] for at in places], guests[places].sum(), shares[places].sum())
+                yield api.RebalanceNote.of("short-node", state, *why)
         if any(found) and (further := short[MOST_NOTES:]):
             state = "short" if guests[further].any() else "empty"
-            yield f"further {state} nodes: {format_names([names[at] for at in further])}"
+            yield api.RebalanceNote.of(
+                "short-node", f"further {state} nodes", format_names([names[at] for at in further])
+            )
 
-    def _write_overloaded(self, reads_usage: bool) -> Iterator[str]:
+    def _write_overloaded(self, reads_usage: bool) -> Iterator[api.RebalanceNote]:
         view, nodes = self._view, self._view.nodes
         samples = 0.5, api.Duration(max(WINDOW, 2 * view.usage_interval))
         usage, totals = view.usage(None, *samples), np.array([nodes.cpu_total, nodes.memory_total])
         totals = np.where(totals > 0, totals, np.inf)
         shares = np.array([usage.nano_cpus, usage.memory_bytes]) / totals
-        otherwise = f"{self._planner} finds no lasting gain in a move"
+        otherwise: NoteParts = (f"{self._planner} finds no lasting gain in a move",)
         if not reads_usage:
-            otherwise = f"{self._planner} does not read the measured usage; rebalance does with --set usage=on"
+            otherwise = (
+                f"{self._planner} does not read the measured usage; rebalance does with ",
+                to_set_flags("usage=on"),
+            )
         for at in np.flatnonzero(usage.known & nodes.ready & (shares.max(axis=0) > OVERLOADED))[:MOST_NOTES].tolist():
             reasons, resource = {}, int(shares[:, at].argmax())
             for move in self._list_moves([at]):
@@ -109,20 +128,21 @@ class StandstillNotes:
                     reasons[move] = (
                         (self._find_reason(move, fits) or otherwise)
                         if fits.any()
-                        else "no other node has room for its usage"
+                        else ("no other node has room for its usage",)
                     )
             state = f"stays overloaded, at {100 * shares[resource, at]:.0f} % of its {('CPU', 'memory')[resource]}"
-            yield f"{nodes.hostnames[at]} {state}: {self._join(reasons) or 'no task that could move causes that'}"
+            why = self._join(reasons) or ("no task that could move causes that",)
+            yield api.RebalanceNote.of("overload", f"{nodes.hostnames[at]} {state}", *why)
 
-    def _write_waiting(self) -> Iterator[str]:
+    def _write_waiting(self) -> Iterator[api.RebalanceNote]:
         view = self._view
         waiting = {task.service_id for task in view.snapshot.tasks() if waits_for_any_node(task)} & view.services.keys()
         for group in map(view.group_of, sorted(waiting)[:MOST_WAITING]):
             if move := self._find_freeing_move(group):
                 other = view.services[move.service].name
-                note = f"{group.service_name} waits, although a move of {other} would make room; {_MAKE_ROOM}"
-                why = to_automatic_reason(self._checks.check_departure(move))
-                yield f"{note}, but {why}" if why else note
+                note = f"{group.service_name} waits, although a move of {other} would make room; "
+                obstacle = (", but ", *to_note_parts(why)) if (why := self._checks.check_departure(move)) else ()
+                yield api.RebalanceNote.of("make-room", "", note, *_MAKE_ROOM, *obstacle)
 
     def _find_freeing_move(self, group: Group) -> Move | None:
         """Return a move, without its target, that makes room for a group which has none."""
@@ -159,26 +179,28 @@ class StandstillNotes:
         targets[self._view.nodes.index(move.source)] = False
         return targets
 
-    def _find_reason(self, move: Move, wanted: Flags) -> str:
+    def _find_reason(self, move: Move, wanted: Flags) -> NoteParts:
         """Return what keeps the task from all wanted nodes; empty if nothing does."""
         view, group, at = self._view, self._view.group_of(move.service), int(wanted.argmax())
         refusals = [
             each for each in view.with_replaced(move.task).refusals(group) if each.mask[at] and each.kind != "unready"
         ]
         if fixed := next((each for each in refusals if each.kind == "node" and each.mask[wanted].all()), None):
-            self._pinned.add(self._describe(fixed))
-            return self._describe(fixed)
-        if reason := to_automatic_reason(self._checks.check_departure(move)) or self._refused.get(move.service):
-            if isinstance(reason, api.Reason) and reason.code == "volume" and reason != UNREADABLE_IMAGE:
-                self._with_data.add(str(reason))
-            return str(reason)
+            self._pinned.add((self._describe(fixed),))
+            return (self._describe(fixed),)
+        if reason := self._checks.check_departure(move):
+            if reason.code == "volume" and reason != UNREADABLE_IMAGE:
+                self._with_data.add(to_note_parts(reason))
+            return to_note_parts(reason)
+        if refusal := self._refused.get(move.service):
+            return to_note_parts(refusal)
         if not (targets := self._find_targets(move) & wanted).any():
-            return self._explain_refusal(replace(move, to=view.nodes.ids[at]), refusals)
+            return (self._explain_refusal(replace(move, to=view.nodes.ids[at]), refusals),)
         parts = view.without_tasks([move.task]).score_parts(group)
         lower = [
             part.plugin for part in parts if part.values[targets].max() < part.values[view.nodes.index(move.source)]
         ]
-        return f"it prefers its node, by {lower[0]}; it may move without that plugin or term" if lower else ""
+        return (f"it prefers its node, by {lower[0]}; it may move without that plugin or term",) if lower else ()
 
     def _explain_refusal(self, move: Move, refusals: Sequence[Refusals]) -> str:
         """Return why the target does not take the task by itself."""
@@ -195,12 +217,12 @@ class StandstillNotes:
     def _describe(self, refusal: Refusals) -> str:
         return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"
 
-    def _join(self, reasons: dict[Move, str]) -> str:
+    def _join(self, reasons: dict[Move, NoteParts]) -> NoteParts:
         """Return the commonest reasons, each after its services. Those of pinned services come last."""
-        names: dict[str, list[str]] = {}
+        names: dict[NoteParts, list[str]] = {}
         if len(self._with_data.intersection(reasons.values())) > 1:
             reasons = {move: _LOCAL_DATA if why in self._with_data else why for move, why in reasons.items()}
-        for name, why in sorted((self._view.services[move.service].name, why) for move, why in reasons.items()):
-            names.setdefault(why, []).append(name)
+        for move in sorted(reasons, key=lambda move: self._view.services[move.service].name):
+            names.setdefault(reasons[move], []).append(self._view.services[move.service].name)
         commonest = sorted(names, key=lambda why: (why in self._pinned, -len(names[why])))[:MOST_REASONS]
-        return "; ".join(f"{format_names(names[why], MOST_REASONS)} ({why})" for why in commonest)
+        return join_parts((f"{format_names(names[why], MOST_REASONS)} (", *why, ")") for why in commonest)

@@ -354,17 +354,17 @@ class MoveBudget:
         self._nodes = Counter(node for move in within for node in (move.source, move.target))
 
     def exceeded_budget(self, service: api.ServiceId, source: api.NodeId, target: api.NodeId) -> api.Reason | None:
-        """Return which budget has no room for one more such move; None if all have."""
+        """Return which budget has no room for one more such move, if any. The first values: its setting and limit."""
         settings = self._settings
-        for used, most, whose in (
-            (self._all, settings.cluster_moves, "the cluster"),
-            (self._services[service], settings.service_moves, "the service"),
-            (self._nodes[source], settings.node_moves, f"node {source}"),
-            (self._nodes[target], settings.node_moves, f"node {target}"),
+        for used, most, key, whose in (
+            (self._all, settings.cluster_moves, "cluster-moves", "the cluster"),
+            (self._services[service], settings.service_moves, "service-moves", "the service"),
+            (self._nodes[source], settings.node_moves, "node-moves", f"node {source}"),
+            (self._nodes[target], settings.node_moves, "node-moves", f"node {target}"),
         ):
             if used >= most:
-                text = "the budget of {} is used up: {} of {} moves in {}"
-                return api.Reason("budget", text, (whose, used, most, format_duration(settings.window)))
+                limit = f"{most} moves in {format_duration(settings.window)}"
+                return api.Reason("budget", "the budget of {2} is used up: {3} of {1}", (key, limit, whose, used))
         return None
 
     def count_move(self, service: api.ServiceId, source: api.NodeId, target: api.NodeId) -> None:

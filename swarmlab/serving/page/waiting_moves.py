@@ -33,8 +33,8 @@ class WaitingMoves(api.Value, frozen=True, kw_only=True):
     moves: tuple[WaitingMove, ...] = ()
     #: Names of the services that the plan is limited to; empty: it is about all.
     services: tuple[str, ...] = ()
-    #: As `api.RebalanceStatus.advice`.
-    advice: str = ""
+    #: As `api.RebalanceStatus.advice_note`.
+    advice: api.RebalanceNote | None = None
 
 
 def find_waiting_moves(

@@ -10,7 +10,7 @@ from swarmlab.api import InvalidSpec
 from swarmlab.laboratory.ab.aims import require_known_aims
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
-from swarmlab.laboratory.ab.summary import describe_aim, verdict_sentence
+from swarmlab.laboratory.ab.summary import verdict_sentence, with_aim_summary
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import ArmAims
@@ -208,6 +208,10 @@ def test_a_baseline_of_an_earlier_version_has_the_aim_of_the_same_strategy():
     plan = a_plan(seeds=2)
     plan = replace(plan, arms=tuple(replace(arm, strategy="spread") for arm in plan.arms))
     assert Trial(plan).run(Backend()).comparisons[0].aim.source == "assumed"
+
+
+def describe_aim(comparison):
+    return with_aim_summary(comparison).aim_summary
 
 
 def test_beside_a_named_metric_or_a_gate_only_undone_work_counts():

@@ -15,16 +15,19 @@ from swarmlab.attached.kubernetes import KubernetesConfig
 from swarmlab.attached.swarm import SwarmConfig
 from swarmlab.cli.attach.commands import _settings
 from swarmlab.cli.main import build_call
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
-from swarmlab.laboratory.ab.advice import to_flags_of_ab
 from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import Host
+from swarmlab.plugin.move_rules import SHARED_FLAG
+from swarmlab.scheduling.rebalancer.notes import to_set_flags
 from swarmlab.scheduling.rebalancer.settings import KEYS, RebalancerSettings, format_settings, with_settings
+from swarmlab.scheduling.rebalancer.standstill import to_note_parts
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/comparison-methods.md"
 SETTING = Run(workload="", strategy="", limits=CandidateLimits(in_process=True))
@@ -219,16 +222,15 @@ def test_the_flag_of_a_standstill_ends_it(service, flag):
     assert "rebalance moves " in run_ab(*words, *flag.split()).out.replace(f" {flag.split()[1]}", "")
 
 
-@pytest.mark.parametrize(
-    ("note", "wanted"),
-    [
-        ("--shared or a label names storage", "--candidate-set rebalancer.shared=PATH or a label names storage"),
-        ("the setting shared names storage", "--candidate-set rebalancer.shared=PATH names storage"),
-        ("rebalance does with --set usage=on", "rebalance does with --candidate-set usage=on"),
-    ],
-)
-def test_notes_get_the_flags_of_ab(note, wanted):
-    assert to_flags_of_ab(note, "--candidate-set") == wanted
+def test_notes_get_the_flags_of_ab():
+    reason = api.Reason("volume", "it has {}; {} or a label names storage", ("--set {}", SHARED_FLAG))
+    note = api.RebalanceNote.of("overload", "w1", *to_note_parts(reason), "; ", to_set_flags("a=b c", "usage=on"))
+    assert str(note) == f"w1: {reason}; --set 'a=b c' --set usage=on"
+    assert (
+        note.format("-c")
+        == "w1: it has --set {}; -c rebalancer.shared=PATH or a label names storage; -c 'a=b c' -c usage=on"
+    )
+    assert [str(each) for each in MoveObstacles(standstill=("earlier",)).list_standstill()] == ["earlier"]
 
 
 @pytest.mark.parametrize(

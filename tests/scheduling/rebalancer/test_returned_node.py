@@ -154,7 +154,7 @@ def test_a_set_stays_if_its_pace_would_part_it_for_long():
     cluster.join("a2", cpus=8, memory="16GiB")
     cluster.wait(60)
     assert (cluster.moves, len(plan(cluster).moves)) == (0, 5)
-    assert "its delay or monitor could part tied tasks for 10m" in cluster.manager.explain_standstill()[0]
+    assert "its delay or monitor could part tied tasks for 10m" in str(cluster.manager.explain_standstill()[0])
 
 
 @BOTH
@@ -188,7 +188,7 @@ def test_balance_keeps_a_weighted_term_and_says_so():
     [note] = plan(cluster).notes
     assert "stays empty: db (it has one replica; the label" in note
     assert "web (it prefers its node, by affinity: service==db weight=3; it may move without" in note
-    assert cluster.manager.explain_standstill() == (note,)
+    assert tuple(map(str, cluster.manager.explain_standstill())) == (note,)
 
 
 def test_a_plan_names_the_setting_that_frees_a_waiting_task():

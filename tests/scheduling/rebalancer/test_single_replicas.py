@@ -54,7 +54,7 @@ def advise(cluster):
     """Return the note of a live cluster."""
     rebalancer = cluster.manager._rebalancer
     host = rebalancer.term.host
-    return find_advice(rebalancer.term.context(cluster.events.now), host, host.registry.proposers).note
+    return str(find_advice(rebalancer.term.context(cluster.events.now), host, host.registry.proposers).note or "")
 
 
 def mount(cluster, name, sources):
@@ -95,7 +95,7 @@ def test_the_step_of_the_note_brings_what_it_says():
     reboot(cluster, "w3")
     step = "allow=one-replica"
     assert advise(cluster) == f"w3 stays empty: 'swarmlab rebalance set {step}' would bring 3 tasks, but {STOPS}"
-    assert cluster.manager.explain_standstill() == (
+    assert tuple(map(str, cluster.manager.explain_standstill())) == (
         f"w3 stays empty: --set rebalancer.{step} would bring 3 tasks, but {STOPS}",
     )
     cluster.set(mode="plan", allow="unknown-image")

@@ -29,7 +29,6 @@ _UNUSED_KEYS = {
     *("credential_spec", "logging", "user", "hostname", "extra_hosts"),
     *(REFUSED_KEYS.keys() - {"extends", "gpus", "volumes_from", "volume_driver", "provider"}),
 }
-_UNSET = re.compile(r"is not set and becomes empty|is not read, but sets")
 _DECIDING = re.compile(r"\.(deploy\.(placement|resources|mode|replicas)|x-swarmlab-affinity)")
 
 
@@ -40,13 +39,9 @@ def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
         InvalidSpec: The file is invalid; the message begins with FILE:LINE: KEY.
     """
     name = options.get("name") or stack_name(str(path))
-    stack, containers = _read_services(path, name, options["override"].split(",") if "override" in options else [])
     report, kinds, counts = SkippedRows(), list[TaskKind](), list[int]()
-    for warning in stack.warnings:
-        if _DECIDING.search(warning):
-            (report.doubt if _UNSET.search(warning) else report.note)(warning)
-        elif re.search(r"is not read, but sets|\.profiles: |only the first document", warning):
-            report.note(warning)
+    overrides = options["override"].split(",") if "override" in options else []
+    stack, containers = _read_services(path, name, overrides, report)
     for spec in (request.spec for request in stack.services):
         if api.mode_of(spec).is_job:
             report.note(f"{path}: the job {spec.annotations.name} is left out, since its running time is unknown")
@@ -61,7 +56,7 @@ def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
     return build_trace(name, kinds, at, kind, at + ENDLESS, kind, about=about)
 
 
-def _read_services(path: Path, name: str, overrides: list[str]) -> tuple[Stack, dict[str, str]]:
+def _read_services(path: Path, name: str, overrides: list[str], report: SkippedRows) -> tuple[Stack, dict[str, str]]:
     """Return the stack without the unused keys, and {service: its container_name}."""
     document = None
     try:
@@ -71,8 +66,14 @@ def _read_services(path: Path, name: str, overrides: list[str]) -> tuple[Stack, 
         services = document.root()["services"].entries()
         names = {f"{name}_{key}": item.section().text_at("container_name") for key, item in services}
     except CommandError as error:
-        unset = filter(_UNSET.search, [*document.warnings[-1:], *document.dotenv_warnings()] if document else ())
+        last = [*document.warnings[-1:], *document.dotenv_warnings()] if document else []
+        unset = [each.text for each in last if each.code in ("unset", "dotenv")]
         raise api.InvalidSpec("; ".join([str(error), *unset])) from error
+    for code, key, text in (*document.warnings, *document.dotenv_warnings()):
+        if _DECIDING.search(key):
+            (report.doubt if code == "unset" else report.note)(text)
+        elif code in ("dotenv", "documents") or key.endswith(".profiles"):
+            report.note(text)
     return stack, names
 
 

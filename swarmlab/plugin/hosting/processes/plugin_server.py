@@ -20,6 +20,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api import Value
+from swarmlab.api.errors import RAISED
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 from swarmlab.framework.process.resources import limit_memory
 from swarmlab.plugin import (
@@ -246,7 +247,7 @@ class PluginServer(PluginConnection):
         """Return an exception with the author's line, which only this process has."""
         if isinstance(error, api.PluginError):
             return super().to_failure(error)
-        message = error.describe() if isinstance(error, InvalidResult) else f"raised {api.summarize_exception(error)}"
+        message = error.describe() if isinstance(error, InvalidResult) else f"{RAISED} {api.summarize_exception(error)}"
         return CallError("MemoryError" if isinstance(error, MemoryError) else "", message)
 
     def to_exception(self, failure: CallError) -> Exception:

@@ -122,7 +122,7 @@ def explain_service(
     group = view.register_group(replace(view.group_of(service_id), id=f"explain:{service_id}"))
     refused = view.refusals(group)
     open_nodes = int((view.capacity(group) > 0).sum())
-    parts = [f"{running} of {wanted} run, on {len(there)} node{'' if len(there) == 1 else 's'}"]
+    parts = [f"{describe_running(running, wanted)}, on {len(there)} node{'' if len(there) == 1 else 's'}"]
     if count := sum(one.tasks for one in waiting):
         parts.append("1 task waits" if count == 1 else f"{count} tasks wait")
     parts.append(f"{open_nodes} of {len(view.nodes)} nodes could take one more")
@@ -154,6 +154,11 @@ def explain_service(
         nodes=len(view.nodes),
         refused=_to_refused_nodes(count_refusals(refused, refused_rows(refused))),
     )
+
+
+def describe_running(running: int, wanted: int) -> str:
+    """Return the beginning of the summary of a service."""
+    return f"{running} of {wanted} run"
 
 
 def _waiting_tasks(

@@ -82,12 +82,11 @@ export class ArmPanel {
     const label = moves.length ? `${countOf(count, "move")}${where}` : "";
     const command = rebalanceCommand(scene, "apply");
     const hasHint = isFollowing && !scene.isKubernetes && !this.census.isShadow && this.census.arm.size > 0;
-    const advice = (isFollowing && !this.census.isShadow && scene.waiting.advice) || "";
-    this.#offer.update([label, command, hasHint, advice], () => {
+    const advice = isFollowing && !this.census.isShadow && scene.waiting.advice;
+    this.#offer.update([label, command, hasHint, JSON.stringify(advice)], () => {
       const hint = hasHint ? [createElement("span", { className: "hint" }, POINTING_HINT)] : [];
-      // A note has its commands in quotes.
       if (!label && advice)
-        return advice.split(/'(swarmlab .*?)' /).flatMap((part, at) => (at % 2 ? [createCommand(part), " "] : part));
+        return [`${advice.state}: `, ...advice.parts.map((one) => (one.is_command ? createCommand(one.text) : one.text))];
       if (!label) return hint;
       return [
         createElement("i", { className: "dashes" }),

@@ -72,7 +72,7 @@ export interface WaitingMoves {
   count?: number;
   moves?: { slot: string; source: string; target: string; why: string }[];
   services?: string[];
-  advice?: string;
+  advice?: { state: string; parts: { text: string; is_command?: boolean }[] };
 }
 
 export interface NetworkNotice {
