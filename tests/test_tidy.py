@@ -334,6 +334,12 @@ def test_the_distribution_requires_what_is_imported() -> None:
     assert imported <= required | development
 
 
+def test_no_text_or_list_is_multiplied_by_a_condition() -> None:
+    product = re.compile(r"""["'] \* (bool\(|\(not |\([^()]+ (==|!=|>|<|in) )|(\]|,\)) \* (bool\(|\(not )""")
+    files = (file for folder in ("swarmlab", "strategies", "plugins") for file in (ROOT / folder).rglob("*.py"))
+    assert [file.name for file in files if product.search(file.read_text())] == []
+
+
 def test_no_catch_all_modules() -> None:
     """A function belongs into the module of its subject."""
     names = {"utils.py", "util.py", "helpers.py", "common.py", "misc.py"}

@@ -154,7 +154,8 @@ class PodScores:
         for each in pod.spread:
             pods = each.pods.copy()
             self._constraints.append(SpreadConstraint(each.domains, each.labelled, each.max_skew, pods))
-            self._counting += [pods] * each.counts_self
+            if each.counts_self:
+                self._counting.append(pods)
 
     def _read_terms(self, group: Group, view: ClusterView) -> None:
         """Add up the weighted affinity terms. Of a term with several choices, the first one counts."""

@@ -57,7 +57,7 @@ class MoveProblem:
         problem.groups = [replace(group, preferences=view.spread_preferences(group)) for group in problem.groups]
         problem.home, problem.price, empty = home, price, problem.rest
         #: What the search leaves out.
-        self._gaps = problem.gaps + ["rules of plugins or pods"] * is_cautious
+        self._gaps = problem.gaps + (["rules of plugins or pods"] if is_cautious else [])
         self._tasks, self._floor = list[ServiceTasks](), home.copy()
         for at, group in enumerate(groups):
             self._read_movable(at, trigger)

@@ -153,9 +153,10 @@ class Optimal(Strategy):
         return self._greedy.order(group, view)
 
     def formula(self) -> str:
+        levels = "unevenness of services, " if self._levels_first else ""
         return (
             "least first: tasks without a node, tasks where they fail, unevenness over preferences, "
-            f"{'unevenness of services, ' * self._levels_first}{_FORMULAS[self._objective]} or the costs of plugins "
+            f"{levels}{_FORMULAS[self._objective]} or the costs of plugins "
             "- sum of weight x score of the score plugins"
         )
 
@@ -285,7 +286,8 @@ class Optimal(Strategy):
         changes = has_changing_scores(scores, start, groups, view, by)
         # The greedy plan follows such scores better than a model that reads them once.
         holds = view.is_estimate or (changes and objective not in ("pack", COST))
-        gaps += (CHANGING_SCORES,) * changes
+        if changes:
+            gaps += (CHANGING_SCORES,)
         is_whole, query = objective in OBJECTIVES and not holds, None
         rooms = [(group.count, view.node_capacity(group)) for group in groups]
         fewest_cells = sum(min(count, int((room > 0).sum())) for count, room in rooms)

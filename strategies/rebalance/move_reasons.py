@@ -54,7 +54,8 @@ class MoveReasons:
         widest, text = 0, ""
         if memory.is_measured:
             high, low = (round(100 * memory.used[at] / memory.size[at]) for at in (source, target))
-            widest, text = max(0, high - low), f"{old} uses {high} % of its memory, {new} {low} %" * (high >= low)
+            widest = max(0, high - low)
+            text = f"{old} uses {high} % of its memory, {new} {low} %" if high >= low else ""
         for kind in kinds:
             total, free = self._amounts[kind]
             if total[source] and total[target] and not (kind == "memory" and memory.is_measured):

@@ -121,7 +121,7 @@ class Rebalance(Spread):
     def formula(self) -> str:
         price, overall, stop, slack = self._rules
         placing = (
-            super().formula().replace("tasks, id", "rise of the node's term below, " * bool(overall) + "tasks, id")
+            super().formula().replace("tasks, id", ("rise of the node's term below, " if overall else "") + "tasks, id")
         )
         return (
             f"{placing}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
@@ -129,8 +129,7 @@ class Rebalance(Spread):
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
             f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2) "
             "+ share of tasks out of place"
-            + f"; with measured usage, the term of a node is {describe_cost(slack)}"
-            * bool(self._usage_sources)
+            + (f"; with measured usage, the term of a node is {describe_cost(slack)}" if self._usage_sources else "")
         )
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:

@@ -177,7 +177,8 @@ def summarize_exception(error: BaseException, path: str = "") -> str:
         if error.name not in members:  # Otherwise the member exists, and has raised the error.
             shown = getattr(type(error.obj), "__shown_members__", "")
             near = get_close_matches(error.name, members, 2, 0.8 if shown else 0.6)
-            return f"AttributeError: {words} {error.name!r}{did_you_mean(near)}{at}" + f"; it has {shown}" * bool(shown)
+            text = f"AttributeError: {words} {error.name!r}{did_you_mean(near)}{at}"
+            return f"{text}; it has {shown}" if shown else text
     if isinstance(error, TypeError) and str(error).startswith(_WRONG_FIELDS):
         at += _describe_fields(error)
     return f"{type(error).__name__}: {error}{at}"

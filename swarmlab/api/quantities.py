@@ -190,7 +190,7 @@ def _decimal(number: int, one: int) -> str:
 
 def count_of(number: int, noun: str) -> str:
     """Return the number with its noun: "1 task", "1,200 tasks"."""
-    return f"{number:,} {noun}{'s' * (number != 1)}"
+    return f"{number:,} {noun}{'s' if number != 1 else ''}"
 
 
 def natural_sort_key(text: str) -> list[tuple[int, str]]:

@@ -98,7 +98,7 @@ class NodeTable(ABC):
         return (self[index] for index in range(len(self)))
 
     def __repr__(self) -> str:
-        names = ", ".join(self.hostnames[:8]) + ", ..." * (len(self) > 8)
+        names = ", ".join(self.hostnames[:8]) + (", ..." if len(self) > 8 else "")
         return f"<{len(self)} nodes: {names}; with columns such as cpu_free, memory_free, tasks and label(key)>"
 
     def to_list(self) -> list[NodeView]:

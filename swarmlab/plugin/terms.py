@@ -77,11 +77,11 @@ def format_term(term: Term) -> str:
     chain = [term, *term.otherwise]
     words = []
     for number, choice in enumerate(chain):
-        words += ["else"] * (number > 0) + _choice_words(choice)
+        words += ["else", *_choice_words(choice)] if number else _choice_words(choice)
     if not term.hard:
         short = f"{term.weight:g}"
         words.append(f"weight={short if float(short) == term.weight else repr(term.weight)}")
-    return " ".join(words + ["decides=yes"] * term.decides)
+    return " ".join([*words, "decides=yes"] if term.decides else words)
 
 
 def affinity_terms(labels: Mapping[str, str]) -> dict[str, Term]:

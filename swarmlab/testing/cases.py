@@ -65,7 +65,11 @@ class ServiceCase(api.Value, frozen=True, kw_only=True):
         }
         words = [f"{self.count} to place"]
         words += [f"{', '.join(map(str, self.running))} running on the nodes"] if any(self.running) else []
-        words += [f"{amount:{',' * (amount > _MOST_REAL_CPUS)}} {what}" for what, amount in asks.items() if amount]
+        words += [
+            f"{amount:,} {what}" if amount > _MOST_REAL_CPUS else f"{amount} {what}"
+            for what, amount in asks.items()
+            if amount
+        ]
         words += [f"host port {self.port}"] if self.port else []
         words += [f"only in zone {self.zone}"] if self.zone else []
         words += [f"{ENDED} tasks ended after {self.run_seconds} s"] if self.run_seconds else []

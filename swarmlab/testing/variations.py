@@ -10,6 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.plugin import MoveRules
 from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
 from swarmlab.plugin.move_rules import ONE_REPLICA
@@ -146,7 +147,7 @@ def _add_tasks(case: SampledCase, rng: random.Random) -> SampledCase | None:
     model, count = rng.choice(tasks), rng.randint(1, 6)
     last = max((task.slot for task in case.snapshot.tasks_of(model.service_id)), default=0)
     new = [_to_pending(case, model, last + number if model.slot else 0, number) for number in range(1, count + 1)]
-    text = f"{model.service_annotations.name} gets {count} more task{'s' * (count > 1)}"
+    text = f"{model.service_annotations.name} gets {count_of(count, 'more task')}"
     return case.with_change(text, [*map(api.Create, new)])
 
 

@@ -156,9 +156,9 @@ def make_promise(
         surges=deployment.surges,
         default_order=START_FIRST if deployment.surges else STOP_FIRST,
         refused_orders={STOP_FIRST: _STOPS_FIRST if deployment.surges else _NO_SURGE},
-        notes=(_NO_PROBE,) * (not replica_set.spec.template.spec.has_probe)
-        + (_UNAVAILABLE,) * deployment.needs_all_replicas
-        + (_RESIZED,) * _has_other_requests(replicas.values(), replica_set),
+        notes=(() if replica_set.spec.template.spec.has_probe else (_NO_PROBE,))
+        + ((_UNAVAILABLE,) if deployment.needs_all_replicas else ())
+        + ((_RESIZED,) if _has_other_requests(replicas.values(), replica_set) else ()),
     )
 
 

@@ -118,7 +118,8 @@ class SwarmConnection:
             except EngineApiError as error:
                 if _OVERTAKEN in str(error):
                     continue
-                return None, "" if error.status == _NOT_FOUND else f"{error}{_WRITES * (error.status == _FORBIDDEN)}"
+                remedy = _WRITES if error.status == _FORBIDDEN else ""
+                return None, "" if error.status == _NOT_FOUND else f"{error}{remedy}"
             except api.ExecutorError as error:
                 return None, str(error)
             return spec, ""

@@ -177,7 +177,7 @@ def _converter(hint: object) -> Callable[[Any], Any]:
 
 def count_text(number: int, noun: str) -> str:
     """Return `1 task`, `2 tasks`."""
-    return f"{number} {noun}{'s' * (number != 1)}"
+    return f"{number} {noun}{'s' if number != 1 else ''}"
 
 
 def some_names(names: Sequence[str], most: int = 5) -> str:
@@ -251,7 +251,7 @@ def format_age(nanoseconds: int) -> str:
     if seconds < 1:
         return "Less than a second"
     if seconds < 60:
-        return f"{seconds} second{'s' * (seconds != 1)}"
+        return count_text(seconds, "second")
     if minutes < 60:
         return "About a minute" if minutes == 1 else f"{minutes} minutes"
     if hours < 48:

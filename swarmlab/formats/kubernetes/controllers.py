@@ -253,7 +253,7 @@ def _to_admitted_spec(
         scheduling_gates=tuple(gate for gate in spec.scheduling_gates if gate.get("name") != GATE),
     )
     if controller.kind == "DaemonSet":
-        taints = [*_DAEMON_TAINTS, *[("network-unavailable", "NoSchedule")] * spec.host_network]
+        taints = [*_DAEMON_TAINTS, *([("network-unavailable", "NoSchedule")] if spec.host_network else [])]
         more = (Toleration(key=f"node.kubernetes.io/{key}", operator="Exists", effect=effect) for key, effect in taints)
         spec = replace(spec, tolerations=(*spec.tolerations, *more))
     return _pinned(spec) if spec.node_name else spec

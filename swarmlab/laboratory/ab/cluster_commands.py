@@ -216,7 +216,7 @@ def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[lis
 def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> tuple[list[list[str]], list[str]]:
     if live.flags == ["--strategy", "kube"] and not live.settings:
         return [], [f"kube-scheduler already places pods as {arm.label} does."]
-    commands, needs = _write_attach(["--kube", *["--no-default-spread"] * origin.lacks_default_spread], live)
+    commands, needs = _write_attach(["--kube", *(["--no-default-spread"] if origin.lacks_default_spread else [])], live)
     if live.needs_samples:
         needs += [_PROMETHEUS.format("node-exporter and the kubelets"), _POD_QUERIES]
     return commands, [*needs, _OPT_IN]

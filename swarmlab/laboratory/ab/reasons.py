@@ -151,7 +151,7 @@ def describe_waits(pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence
         owner for owner in sorted(owners, key=lambda one: -owners[one]) if owners[owner] >= max(owners.values()) / 10
     ]
     example = max((wait for wait in waits[side] if _without_counts(wait) == cause), key=lambda wait: wait.seconds)
-    where = f"{'longer ' * bool(totals[1 - side])}under {names[side]}" if is_longer else "in both arms"
+    where = f"{'longer ' if totals[1 - side] else ''}under {names[side]}" if is_longer else "in both arms"
     return f"Tasks of {_list_names(longest)} wait {where}, mostly for this cause: {example.text}."
 
 

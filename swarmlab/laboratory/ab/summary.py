@@ -40,7 +40,8 @@ def _describe_price(comparison: Comparison, sentence: str) -> str:
     if moves is None or not moves.difference or describe_change(moves) in sentence:
         return ""
     new, old = format_amount(moves.candidate), format_amount(moves.baseline)
-    return f", {'at the price of' if moves.difference > 0 else 'with'} {new} move{'s' * (new != '1')} instead of {old}"
+    noun = "move" if new == "1" else "moves"
+    return f", {'at the price of' if moves.difference > 0 else 'with'} {new} {noun} instead of {old}"
 
 
 def with_aim_summary(comparison: Comparison) -> Comparison:

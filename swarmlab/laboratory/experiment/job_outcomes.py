@@ -106,11 +106,13 @@ def class_results(
 
     def split_by_size(word: str, sizes: NDArray[np.float64]) -> Iterator[JobClassResult]:
         powers = np.floor(np.log2(np.maximum(np.add.reduceat(sizes, first).round(6), 1.0))).astype(np.int64)
-        return split("size", powers, lambda n: f"of {f'{2**n:,} to ' * (n > 0)}under {2 ** (n + 1):,} {word}")
+        return split(
+            "size", powers, lambda n: (f"of {2**n:,} to" if n > 0 else "of") + f" under {2 ** (n + 1):,} {word}"
+        )
 
     def split_by_name(word: str, names: Iterable[object], rows: NDArray[Any]) -> Iterator[JobClassResult]:
         codes, texts = factorize([*names, ""])  # The last entry is that of `NO_JOB`.
-        return split(word, codes[rows[tasks][first]], lambda n: f"of {word} {texts[n]}" * (texts[n] != ""))
+        return split(word, codes[rows[tasks][first]], lambda n: f"of {word} {texts[n]}" if texts[n] != "" else "")
 
     classes: list[JobClassResult] = []
     sizes = kind_sizes(trace, capacity)
@@ -118,8 +120,8 @@ def class_results(
         if name in sizes:
             classes += split_by_size(word, sizes[name][trace.kind[tasks]] / unit)
     lengths = np.where(running > 0, np.searchsorted(_LENGTH_LIMITS, running), -1)
-    classes += split("length", lengths, lambda n: f"that run for {_LENGTHS[n]}" * (n >= 0))
-    classes += split("arrival", arrival[first] < warmup, lambda is_early: "of the warm-up" * is_early)
+    classes += split("length", lengths, lambda n: f"that run for {_LENGTHS[n]}" if n >= 0 else "")
+    classes += split("arrival", arrival[first] < warmup, lambda is_early: "of the warm-up" if is_early else "")
     classes += split_by_name("service", [kind.name * kind.service for kind in trace.kinds], trace.kind)
     for word in ("queue", "priority", "user") if trace.jobs else ():
         classes += split_by_name(word, map(attrgetter(word), trace.jobs), trace.job)

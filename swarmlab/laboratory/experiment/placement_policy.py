@@ -178,7 +178,7 @@ def save_policy(
     arrays = {name: np.asarray(values) for name, values in weights.items()}
     lines = [f"\n    {name!r}: np.array({array.tolist()}, np.{array.dtype})," for name, array in arrays.items()]
     text = _FILE.format(
-        weights="".join(lines) + "\n" * bool(lines),
+        weights="".join(lines) + ("\n" if lines else ""),
         source=textwrap.dedent(inspect.getsource(scorer)),
         function=scorer.__name__,
         name=path.stem,

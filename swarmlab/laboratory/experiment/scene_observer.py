@@ -222,5 +222,5 @@ def _steps(changes: Sequence[SlotChange], width: float) -> Iterator[tuple[list[S
         text = f"{count_of(len(places) - waiting, 'task')} on {count_of(len(used), 'node')}"
         # Tasks that leave make room for those that come.
         news.sort(key=lambda found: not found.gone)
-        text += f", {waiting} wait{'s' * (waiting == 1)}" if waiting else ""
+        text += f", {waiting} wait{'s' if waiting == 1 else ''}" if waiting else ""
         yield news, Saying(at=at, say=f"{text}." if places else "No tasks run.")

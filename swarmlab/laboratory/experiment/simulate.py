@@ -565,7 +565,7 @@ def _what_needs_jobs(run: Run, host: Host, *, has_meter: bool = False) -> str:
     # Without any periods, the energy would be 0.
     unmetered = (hook for hook in host.hooks.metrics if "node_periods" in hook.arguments and not has_meter)
     names = (hook.plugin for hook in (*host.hooks.speeds, *unmetered))
-    return next((f"the plugin {name}" for name in names), "checkpoints" * bool(run.checkpoint))
+    return next((f"the plugin {name}" for name in names), "checkpoints" if run.checkpoint else "")
 
 
 def _refuse_uncalled_hooks(host: Host, *hooks: str) -> None:

@@ -92,7 +92,7 @@ def _shorten_all(names: Sequence[str], most: int) -> list[str]:
     """Return short labels that differ: the ends of the names, else where they begin to differ, else with numbers."""
     common = sum(1 for _ in takewhile(lambda letters: len(set(letters)) == 1, zip(*names, strict=False)))
     start = max(0, common - most // 3)
-    middles = ["..." * bool(start) + name[start:] for name in names]
+    middles = [("..." if start else "") + name[start:] for name in names]
     middles = [text if len(text) <= most else f"{text[: most - 3]}..." for text in middles]
     for labels in [shorten_label(name, most) for name in names], middles:
         if len(set(labels)) == len(names):

@@ -173,7 +173,7 @@ def _body(
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     top, bottom = _curves(report, runs) if runs else ([], [])
     body = [
-        f"<p{' class=worse' * bool(gap.objection)}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
+        f"<p{' class=worse' if gap.objection else ''}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
         f"<h1>{sentences[0] if one else heading}</h1>",
         *overview,
         *(f"<p>{sentence}</p>" for sentence in (sentences[1:] if one else sentences)),

@@ -133,7 +133,7 @@ def _conditions(report: TrialReport, seed: int | None) -> str:
     """Return the aim, how sure the verdicts are, and what was run."""
     sure = f"{100 * report.plan.rules.confidence:g} % confidence"
     if report.plan.same_tasks:
-        sure += " for these recorded tasks alone" + ", so there are no intervals" * (not report.plan.has_intervals)
+        sure += " for these recorded tasks alone" + ("" if report.plan.has_intervals else ", so there are no intervals")
     pictures = "" if seed is None else f" The pictures show seed {seed} alone."
     return " ".join(
         [*aim_lines([report.for_readers()]), f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"]

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import groupby, islice
 
 from swarmlab import api
-from swarmlab.api.quantities import format_duration
+from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
@@ -99,11 +99,11 @@ def format_gate_figure(figure: GateFigure) -> str:
     formatted = {"share": format_percent, "difference": format_difference, "value": format_number}[figure.of]
     rare = "" if figure.of == "value" else _format_rare(figure.effect)
     ends = rare or _format_ends(figure.low, figure.high, formatted)
-    return formatted(figure.mean) + "%" * (figure.of == "share") + ends
+    return formatted(figure.mean) + ("%" if figure.of == "share" else "") + ends
 
 
 def _format_rare(effect: MetricChange) -> str:
-    return f" (from {effect.rare_seeds} seed{'s' * (effect.rare_seeds > 1)})" if effect.rare_seeds else ""
+    return f" (from {count_of(effect.rare_seeds, 'seed')})" if effect.rare_seeds else ""
 
 
 def _format_ends(low: float | None, high: float | None, formatted: Callable[[float], str]) -> str:
@@ -193,8 +193,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     found += [
         f"{arm} moved no task. {'Its moves were refused' if arm in refused else 'It may have proposed none'}. "
         "Only replicas of services can move, for example to a node that returns."
-        + " The only replica of a service needs --set rebalancer.allow=one-replica."
-        * (arm not in allowed)
+        + (" The only replica of a service needs --set rebalancer.allow=one-replica." if arm not in allowed else "")
         for arm in plan.rebalancing_arms
         if arm not in explained and {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]
@@ -269,7 +268,7 @@ def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
             f"others. More {word} need no such assumption."
         )
     else:
-        early = " They allow for stopping early." * (len(interim_looks(plan.seeds, early=plan.early)) > 1)
+        early = " They allow for stopping early." if len(interim_looks(plan.seeds, early=plan.early)) > 1 else ""
         which = "the other" if rare else "all"
         yield f"The intervals of {which} judged metrics hold together with {sure} confidence.{early}"
 

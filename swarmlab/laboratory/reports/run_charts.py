@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from swarmlab import api
-from swarmlab.api.quantities import natural_sort_key
+from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
@@ -133,7 +133,7 @@ def heat_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
     """Return the tasks on each node over time, the arms side by side with a common colour scale."""
     shown = {arm: run for arm, run in arms.items() if run.heat}
     most = max([1, *(max(map(max, run.heat)) for run in shown.values())])
-    legend = [_to_legend(tasks / most, f"{tasks:,} task{'s' * (tasks != 1)}") for tasks in sorted({0, most // 2, most})]
+    legend = [_to_legend(tasks / most, count_of(tasks, "task")) for tasks in sorted({0, most // 2, most})]
     charts = [
         _node_chart(
             arm,

@@ -49,7 +49,7 @@ def parse_dependencies(cell: str) -> tuple[WrittenDependency, ...]:
 
 def format_dependencies(details: JobDetails) -> str:
     """Return the text for `parse_dependencies`."""
-    parts = (f"{need.kind}:{need.job}" + f"+{need.delay}ns" * bool(need.delay) for need in details.needs)
+    parts = (f"{need.kind}:{need.job}" + (f"+{need.delay}ns" if need.delay else "") for need in details.needs)
     return ("?" if details.needs_one else ",").join(parts)
 
 

@@ -177,7 +177,9 @@ def _read_names(table: TextTable) -> Sequence[str]:
     indices = [cell.removesuffix(".0") for cell in table.texts("array_index")]
     if "array" not in table:
         pairs = zip(names, indices, strict=True)
-        table.add_column("array", [name.removesuffix(f"_{at}") * (at.lower() not in _NO_INDEX) for name, at in pairs])
+        table.add_column(
+            "array", [name.removesuffix(f"_{at}") if at.lower() not in _NO_INDEX else "" for name, at in pairs]
+        )
     return [
         name if not name or index.lower() in _NO_INDEX or name.endswith(f"_{index}") else f"{name}_{index}"
         for name, index in zip(names, indices, strict=True)

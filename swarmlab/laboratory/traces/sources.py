@@ -83,7 +83,7 @@ def _describe_excess(text: str) -> str:
     size, largest = sum(file.stat().st_size for file in files), max(files, key=lambda file: file.stat().st_size)
     return (
         f"{text.strip()}, {size / 1e6:,.0f} MB, does not fit into memory; read a part of it, such as "
-        f"{'fewer files or ' * (len(files) > 1)}the first million rows: head -n 1000000 {largest} > part.csv"
+        f"{'fewer files or ' if len(files) > 1 else ''}the first million rows: head -n 1000000 {largest} > part.csv"
     )
 
 
@@ -245,7 +245,7 @@ def as_pool(workload: str) -> str:
     is_log = locate_trace(path)[0] == "swf" if path else file.startswith("swf:")
     if not is_log or "?" in file or re.search(r"(^|&)\s*per\s*=", settings):
         return workload
-    return " | ".join([f"{file}?{settings}{'&' * bool(settings)}per=job", *(piece for _, piece in rest)])
+    return " | ".join([f"{file}?{settings}{'&' if settings else ''}per=job", *(piece for _, piece in rest)])
 
 
 def _is_declared(source: str) -> bool:

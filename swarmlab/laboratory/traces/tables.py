@@ -302,7 +302,9 @@ class TextTable:
                 f"{self.path}: no valid row, {len(left_out.rows)} skipped; the first: {left_out.rows[0]}"
             )
         if (unused := list(self.unused_columns.values())) and not self.is_public:
-            left_out.note(f"{self.path}: columns not used: {', '.join(unused[:30])}{', ...' * (len(unused) > 30)}")
+            left_out.note(
+                f"{self.path}: columns not used: {', '.join(unused[:30])}{', ...' if len(unused) > 30 else ''}"
+            )
 
 
 def read_table(

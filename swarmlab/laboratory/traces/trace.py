@@ -434,4 +434,4 @@ def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: 
 def join_names(names: Iterable[str]) -> str:
     """Return the first few names, for a note."""
     unique = list(dict.fromkeys(names))
-    return ", ".join(unique[:LISTED_IN_NOTE]) + ", ..." * (len(unique) > LISTED_IN_NOTE)
+    return ", ".join(unique[:LISTED_IN_NOTE]) + (", ..." if len(unique) > LISTED_IN_NOTE else "")

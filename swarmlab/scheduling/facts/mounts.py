@@ -76,7 +76,7 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
         if kind != "bind" or not is_below(source, without_data):
             named = mount.volume_options.labels.get(VOLUME_KIND) if mount.volume_options is not None else None
             # The volume of a plugin is known by its name; one of the driver `local` by its device.
-            names = (source,) * (is_local or driver.name not in ("", "local"))
+            names = (source,) if is_local or driver.name not in ("", "local") else ()
             template = find_own_name(*names, *driver.options.values())
             is_plain = kind == "volume" and is_local and driver.name in ("", "local")
             yield MountedData(

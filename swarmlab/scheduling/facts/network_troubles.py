@@ -32,7 +32,7 @@ class NetworkTrouble(api.Value, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         more = f" and {len(self.networks) - 3} more" if len(self.networks) > 3 else ""
-        return f"network{'s' * (len(self.networks) > 1)} {', '.join(self.networks[:3])}{more}: {self.text}"
+        return f"network{'s' if len(self.networks) > 1 else ''} {', '.join(self.networks[:3])}{more}: {self.text}"
 
     @property
     def is_severe(self) -> bool:

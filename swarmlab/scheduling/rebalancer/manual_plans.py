@@ -8,6 +8,7 @@ from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Move, ServiceView, Trigger
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS
@@ -185,7 +186,7 @@ class ManualPlans(Struct, eq=False):
                 view, now, plan.strategy, plan.scope._replace(allow=(*plan.scope.allow, ONE_REPLICA))
             )
             if wider.after < plan.after:
-                moves = f"{len(wider.moves)} move{'s' * (len(wider.moves) != 1)}"
+                moves = count_of(len(wider.moves), "move")
                 yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
 
     def _make_plan(self, view: Snapshot, now: api.Instant, name: str, scope: PlanScope) -> VettedPlan:

@@ -70,7 +70,7 @@ def find_shares(nodes: NodeTable) -> Counts:
 def format_state(names: Sequence[str], has: int, share: int) -> str:
     """Return that these nodes stay short, with all their tasks and their whole share."""
     state = f"at {has} of about {share} tasks" if has else "empty"
-    return f"{format_names(names)} stay{'s' * (len(names) == 1)} {state}"
+    return f"{format_names(names)} stay{'s' if len(names) == 1 else ''} {state}"
 
 
 def find_short_nodes(
@@ -129,7 +129,7 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
             sources = [source for _, source, _ in find_local_volumes(task) if not is_below(source, shared)]
             # A folder frees a service only if it has all of its data.
             folders.update(set.intersection(*map(_list_folders, sources)) if sources else ())
-    steps = [_Remedy(allow=(ONE_REPLICA,))] * has_single
+    steps = [_Remedy(allow=(ONE_REPLICA,))] if has_single else []
     # A higher folder with a few more services may hold local data, too.
     least = max(2, COMMON * max(folders.values(), default=0))
     if common := sorted(folder for folder, services in folders.items() if services >= least):
@@ -162,7 +162,7 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
     risks = [f"moved tasks lose their data unless all nodes share {folder}" for folder in step.shared]
     if any(takes_service_down(move, context.snapshot) for move in moves):
         risks.insert(0, "each service with one replica stops briefly when it moves")
-    effect = f" would bring {gain} {'task' if gain == 1 else 'tasks'}"
+    effect = f" would bring {api.count_of(gain, 'task')}"
     return command, f"{effect}, but {' and '.join(risks)}" if risks else effect
 
 

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.plugin import Flags, Floats, Group, Ints, Move, Moves
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP
@@ -173,7 +174,7 @@ class TargetSearch:
         ):
             counts[reason] += int((mask & others).sum())
             others = others & ~mask
-        causes = ", ".join(f"{reason} ({count} node{'s' * (count > 1)})" for reason, count in (+counts).most_common())
+        causes = ", ".join(f"{reason} ({count_of(count, 'node')})" for reason, count in (+counts).most_common())
         return replace(move, why=f"no remaining node takes it: {causes}" if causes else "no node remains for it")
 
 

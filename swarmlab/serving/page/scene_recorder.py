@@ -260,7 +260,7 @@ class _VerdictTracker:
         self._history = history
         waiting = sum(not place.node for place in history.places.values())
         self.verdict = (
-            f"{count_of(waiting, 'task')} wait{'s' * (waiting == 1)} for a node." if waiting else "All is quiet."
+            f"{count_of(waiting, 'task')} wait{'s' if waiting == 1 else ''} for a node." if waiting else "All is quiet."
         )
         #: Nodes of the last event, and what happened to them.
         self._nodes: tuple[api.NodeId, ...] = ()
@@ -304,7 +304,7 @@ class _VerdictTracker:
                 if 0 < self._placed < count:  # Others belong to their node, or wait for it.
                     count = self._placed
                     tasks = f"{count} of {tasks.lower()}"
-                one = "s" * (count == 1)
+                one = "s" if count == 1 else ""
                 self.verdict = (
                     f"{tasks} restart{one} on other nodes." if self._placed else f"{tasks} wait{one} for a node."
                 )
@@ -313,14 +313,14 @@ class _VerdictTracker:
             moved, others = self._came[True], self._came[False]
             if moved:
                 verb = "travel{} back" if self._event == "back" else "move{} there"
-                self.verdict = f"{count_of(moved, 'task')} {verb.format('s' * (moved == 1))}."
+                self.verdict = f"{count_of(moved, 'task')} {verb.format('s' if moved == 1 else '')}."
             else:
-                self.verdict = f"{count_of(others, 'task')} start{'s' * (others == 1)} there."
+                self.verdict = f"{count_of(others, 'task')} start{'s' if others == 1 else ''} there."
 
     def wait_ended(self) -> None:
         """Say that the nodes stay empty, if no task came."""
         if not self._came and not any(self._history.slots_on(node) for node in self._nodes):
-            self.verdict = f"{_it(self._nodes)} stay{'s' * (len(self._nodes) == 1)} empty."
+            self.verdict = f"{_it(self._nodes)} stay{'s' if len(self._nodes) == 1 else ''} empty."
 
 
 def _without_short_waits(changes: Sequence[SlotChange]) -> list[SlotChange]:

@@ -272,7 +272,8 @@ def _check_replica(scenario: Scenario, text: str, services: Collection[str]) -> 
     sizes += [event.scale[name] for event in scenario.events if event.scale and name in event.scale]
     most = max(sizes, default=0)
     _require(
-        slot <= most, f"{name} has no replica {slot}, wanted {name}" + f", or {name}.1 to {name}.{most}" * (most > 0)
+        slot <= most,
+        f"{name} has no replica {slot}, wanted {name}" + (f", or {name}.1 to {name}.{most}" if most > 0 else ""),
     )
 
 

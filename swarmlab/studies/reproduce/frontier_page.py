@@ -117,7 +117,7 @@ def write_frontier_page(rows: Sequence[FrontierRow], picture: str) -> str:
     for task in dict.fromkeys(row.task for row in rows):
         own = [row for row in rows if row.task == task]
         cells = [
-            f"<tr{' class=verdict' * row.ours}><td>{escape(row.rule)}<td>{row.origin}"
+            f"<tr{' class=verdict' if row.ours else ''}><td>{escape(row.rule)}<td>{row.origin}"
             f"<td class=number>{format_mean(row.value, row.interval) or 'tasks waited'}"
             f"<td class=number>{format_mean(row.difference, row.difference_interval, sign='+')}"
             f"<td class=number>{row.published or ''}"

@@ -91,7 +91,7 @@ class FullestNode(Strategy):
 
 def run_batch_log(log: Path, rule: QueueRule) -> RunResult:
     """Run a log in the Standard Workload Format on the processors of its header. Raises as `simulate` does."""
-    workload = f"swf:{log}" + " | requests:1" * rule.is_clairvoyant
+    workload = f"swf:{log}" + (" | requests:1" if rule.is_clairvoyant else "")
     return simulate(Run(workload=workload, strategy="spread", queue=rule.queue, parameters=rule.parameters))
 
 

@@ -36,7 +36,7 @@ _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCO
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    return comparison.reason + "; but see the caveats above" * has_caveats
+    return comparison.reason + ("; but see the caveats above" if has_caveats else "")
 
 
 EFFECTS: tuple[Column[MetricChange], ...] = (

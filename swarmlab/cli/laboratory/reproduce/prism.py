@@ -40,7 +40,8 @@ class ProgramScore(api.Value, frozen=True, kw_only=True):
     @property
     def note(self) -> str:
         """Text about the origin of the score."""
-        return ("published, " * self.published + "above the bound" * self.above_bound).removesuffix(", ")
+        remarks = {"published": self.published, "above the bound": self.above_bound}
+        return ", ".join(remark for remark, holds in remarks.items() if holds)
 
 
 COLUMNS: tuple[Column[ProgramScore], ...] = (

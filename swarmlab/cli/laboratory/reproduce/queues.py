@@ -69,7 +69,7 @@ def _figure(value: float | None) -> str:
 def _differing(row: RuleResult) -> str:
     if row.differing_jobs is None:
         return ""
-    return f"{row.differing_jobs:,} of {row.jobs:,}" + " (ties)" * (row.has_ties and row.differing_jobs > 0)
+    return f"{row.differing_jobs:,} of {row.jobs:,}" + (" (ties)" if row.has_ties and row.differing_jobs > 0 else "")
 
 
 COLUMNS: tuple[Column[RuleResult], ...] = (
@@ -178,7 +178,8 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
         failure = f"{row.log}, {row.rule}: jobs that differ: {_differing(row)}; the first is {other.differing[0]}"
     is_own = row.published is not None and rule.queue == "learned"
     alone = f"{row.log}: single jobs are not compared; that needs another simulator's results in {row.log}.expected.csv"
-    return row, (*result.notes, *[_OWN_RULE] * is_own, *[alone] * (case.expected is None)), failure
+    notes = (*result.notes, _OWN_RULE) if is_own else result.notes
+    return row, (*notes, alone) if case.expected is None else notes, failure
 
 
 def _write_jobs(result: RunResult, path: Path) -> None:

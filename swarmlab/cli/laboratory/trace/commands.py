@@ -213,7 +213,11 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     trace = _open(options)
     number: int = trace.about.get("left_out", 0)
     has_losses = write is not write_json and any(kind.rules for kind in trace.kinds)
-    notes = ["Tables lack the modes, preferences, ports and mounts of services; a .json file has them"] * has_losses
+    notes = (
+        ["Tables lack the modes, preferences, ports and mounts of services; a .json file has them"]
+        if has_losses
+        else []
+    )
     if write is not write_json and trace.start:
         notes.append("Tables lack the present nodes of tasks, and other containers; a .json file has them")
     _report(trace, notes)

@@ -98,7 +98,7 @@ def find_wrong_socket(spec: api.ServiceSpec, nodes: Sequence[api.Node], docker_s
     mount = find_engine_socket(spec.task)
     if mount is None or not any(runs_containers(node) and carrier_of(node) != OVERLAY for node in nodes):
         return None
-    rest = f":{mount.target}{':ro' * mount.readonly}"
+    rest = f":{mount.target}{':ro' if mount.readonly else ''}"
     return (
         f"service {spec.annotations.name}: {mount.source} shows one Engine's containers, but no services or nodes",
         f"if the program needs those, as Traefik does, change the mount '{mount.source}{rest}' to "

@@ -30,7 +30,7 @@ def describe_missing(jobs: Sequence[TraceJob]) -> list[str]:
     """Return a note if steps such as `slice` have removed jobs that others depend on."""
     needed = {need.job for job in jobs if job.details.needs for need in job.details.needs}
     missing = len(needed - index_names(jobs).keys()) if needed else 0
-    return [f"Jobs that others need, but that the workload lacks, count as ended: {missing:,}"] * bool(missing)
+    return [f"Jobs that others need, but that the workload lacks, count as ended: {missing:,}"] if missing else []
 
 
 class GateChanges(NamedTuple):

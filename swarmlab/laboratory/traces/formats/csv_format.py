@@ -127,7 +127,7 @@ def _use_allocated(table: TextTable) -> None:
             column, unit = allocation
             held = table.texts(column)
             table.add_column(HELD + size, held, unit)
-            rest = [cell * (own.lower() in EMPTY) for cell, own in zip(table.texts(size), held, strict=True)]
+            rest = [cell if own.lower() in EMPTY else "" for cell, own in zip(table.texts(size), held, strict=True)]
             table.add_column(size, rest, *table.units.get(size, ("", "")))
             if size in table.headers:
                 table.remark(f"{table.headers[column]} is used instead of {table.headers[size]}, where it has a value")

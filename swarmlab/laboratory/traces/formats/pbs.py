@@ -85,7 +85,7 @@ def read_pbs(path: Path, settings: TableSettings) -> Trace:
     times = zip(table.texts("ctime"), table.texts("qtime"), table.texts("start"), strict=True)
     table.add_column("arrival", [created or queued or started for created, queued, started in times])
     table.add_column("job", [run.job.partition(".")[0] for run in of_row])
-    table.add_column("array", [run.job.partition("[")[0] * ("[" in run.job) for run in of_row])
+    table.add_column("array", [run.job.partition("[")[0] if "[" in run.job else "" for run in of_row])
     table.use_columns(dependencies="depend", throttle="max_run_subjobs")
     table.add_column("account", [own or other for own, other in zip(*map(table.texts, _ACCOUNTS), strict=True)])
     table.add_column("count", list(map(str, counts)))

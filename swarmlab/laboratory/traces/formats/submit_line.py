@@ -49,7 +49,7 @@ def add_options(table: TextTable) -> None:
     if unused := Counter(name for own in compress(options, table.good.tolist()) for name in own["unused"].split()):
         counts = ", ".join(f"--{name} ({count:,})" for name, count in sorted(unused.items()))
         table.remark(f"options of jobs that are {NOT_MODELLED}: {counts}")
-    add("array", [job.partition("_")[0] * ("_" in job) for job in table.texts("jobid")])
+    add("array", [job.partition("_")[0] if "_" in job else "" for job in table.texts("jobid")])
     # AllocTRES has the kind that a job got, even if any would have done.
     columns = ("reqtres",) if "reqtres" in table else ("reqgres", "alloctres")
     for column in columns:
@@ -57,7 +57,7 @@ def add_options(table: TextTable) -> None:
         add("gpu_kind", ["" if own["gpu_kind"] else _find_gpu_kind(cell) for cell, own in cells])
     if "gpu_kind" in table:
         table.add_column("gpu_kind", [kind.strip("*") for kind in table.texts("gpu_kind")])
-    add("queues", [cell * ("," in cell) for cell in table.peek("queue")])
+    add("queues", [cell if "," in cell else "" for cell in table.peek("queue")])
 
 
 def allows_any_nodes(line: str) -> bool:
@@ -87,7 +87,7 @@ def _read_options(line: str) -> Mapping[str, str]:
         "exclusive": "yes" if options.get("exclusive") == "" else "",
         "features": options.get("constraint", ""),
         "queues": options["partition"] if "," in options.get("partition", "") else "",
-        "gpu_kind": _find_gpu_kind(gpus) or "*" * ("gpu" in gpus),
+        "gpu_kind": _find_gpu_kind(gpus) or ("*" if "gpu" in gpus else ""),
     }
 
 

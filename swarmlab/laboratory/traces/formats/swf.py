@@ -164,10 +164,10 @@ def _add_columns(table: TextTable) -> int:
     waited = known("waited")
     if table.settings.keeps_cancelled:
         kept = [is_cancelled and _to_number(cell) > 0 for is_cancelled, cell in zip(never, waited, strict=True)]
-        table.add_column("cancel_after", [cell * is_kept for cell, is_kept in zip(waited, kept, strict=True)])
+        table.add_column("cancel_after", [cell if is_kept else "" for cell, is_kept in zip(waited, kept, strict=True)])
         never = [was and not is_kept for was, is_kept in zip(never, kept, strict=True)]
         ran = [guess or cell for guess, cell in zip(table.texts("cancel_after"), ran, strict=True)]
-        waited = [cell * (not is_kept) for cell, is_kept in zip(waited, kept, strict=True)]
+        waited = ["" if is_kept else cell for cell, is_kept in zip(waited, kept, strict=True)]
     table.leave_out(never, "jobs that were cancelled before they started")
     for column, cells, wanted in (("ran", ran, "the seconds that it ran"), ("processors", processors, "a number")):
         for row, cell in enumerate(cells if "" in cells else ()):
@@ -185,7 +185,8 @@ def _add_columns(table: TextTable) -> int:
     if set(previous := known("previous_job")) - {"", "0"}:
         pauses = (max(_to_number(cell), 0) for cell in known("think_time"))
         needs = (
-            f"afterany:{job}+{pause:.0f}s" * (job not in ("", "0")) for job, pause in zip(previous, pauses, strict=True)
+            f"afterany:{job}+{pause:.0f}s" if job not in ("", "0") else ""
+            for job, pause in zip(previous, pauses, strict=True)
         )
         table.add_column("dependencies", list(needs))
     for what, requested, held in (("processors", processors, "processors"), ("memory", memory, "memory_used")):

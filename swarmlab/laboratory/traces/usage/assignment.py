@@ -64,7 +64,9 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
         InvalidSpec: A file has no valid row, or its times do not fit those of the tasks.
     """
     # Only in tables of one's own does a later file overrule an earlier one.
-    files = name_nodes(sorted(files, key=lambda file: api.natural_sort_key(str(file.table.path) * file.is_complete)))
+    files = name_nodes(
+        sorted(files, key=lambda file: api.natural_sort_key(str(file.table.path) if file.is_complete else ""))
+    )
     files = align_snapshots(files)
     report, source = SkippedRows(), join_names(str(file.table.path) for file in files)
     tasks = tasks_by_name(trace, frozenset(written or ())) if trace else {}

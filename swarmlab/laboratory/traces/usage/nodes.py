@@ -169,7 +169,7 @@ def with_start(
         report.note(f"Tasks that changed their node have the last one: {len(moved):,} of {join_names(moved)}")
     doubt = f"More containers of {join_names(crowded)} run than the workload has replicas; give it as many"
     source = "the logs" if any(file.node for file in files) else "the labels of the samples"
-    start = TraceStart(names=tuple(names), source=source, doubt=doubt * bool(crowded))
+    start = TraceStart(names=tuple(names), source=source, doubt=doubt if crowded else "")
     return replace(trace, start=start, node=column), places
 
 

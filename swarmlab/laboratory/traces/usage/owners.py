@@ -63,7 +63,7 @@ def _split_name(series: SeriesName, forms: Sequence[re.Pattern[str]]) -> Iterato
     name = series.name.lstrip("/")
     # A column of containers beside one of services has their replicas.
     is_replica = any(form.fullmatch(series.part) for form in _REPLICAS)
-    yield SeriesOwner(name, series.part * is_replica)
+    yield SeriesOwner(name, series.part if is_replica else "")
     yield from (SeriesOwner(*match.groups()) for form in forms if (match := form.fullmatch(name)))
 
 

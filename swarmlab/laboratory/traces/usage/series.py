@@ -161,7 +161,7 @@ def _to_table(source: TextTable, series: Sequence[UsageSeries], usual: str) -> T
             is_cpu = _find_resource(source, one, usual) == "cpus"
             key = name, labels.get("namespace", ""), _find_part(labels)[1] + labels.get("cpu", "")
             node = labels.get(node_label, "")
-            rows += [(at, *key, node, value * is_cpu, value * (not is_cpu)) for at, value, _ in samples]
+            rows += [(at, *key, node, value if is_cpu else "", "" if is_cpu else value) for at, value, _ in samples]
             lines += [line for *_, line in samples]
     if not rows:
         raise api.InvalidSpec(f"{source.path}: no series has samples and a name, wanted: a label name, pod or service")

@@ -160,7 +160,10 @@ class PodFilter:
         found = []
         for term, topology in zip(terms, topologies, strict=True):
             masks = [each.labelled for each in topologies]
-            masks += [self.nodes.selected] * term.honors_selectors + [self.nodes.tolerated] * term.honors_taints
+            if term.honors_selectors:
+                masks.append(self.nodes.selected)
+            if term.honors_taints:
+                masks.append(self.nodes.tolerated)
             counted: Flags = np.logical_and.reduce(masks)
             domains = np.flatnonzero(np.bincount(topology.codes[counted]))
             # A selector without conditions counts no pods.
