@@ -130,7 +130,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     text, file = collection_path.read_text(), collection_path.relative_to(config.rootpath).as_posix()
     lines = [read_durations().get(f"{file}::{name}") for name in re.findall(r"def (test_\w+)", text)]
     is_slow = bool(lines) and all(line and line.cases is None for line in lines)
-    return True if is_slow and "mark.quick" not in text else None
+    return True if is_slow and not re.search(r"mark\.quick|quick=", text) else None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -139,6 +139,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     item.stash[_NUMBER] = cases[test]
     line = read_durations().get(test)
     is_listed = line and line.has_case(cases[test]) and not item.get_closest_marker("quick")
+    if (search := item.get_closest_marker("search")) and "quick" in search.kwargs:
+        is_listed = cases[test] > search.kwargs["quick"]
     has_program = not PROGRAM_FIXTURES.isdisjoint(getattr(item, "fixturenames", ()))
     if is_listed or has_program or any(map(item.get_closest_marker, PROGRAM_MARKERS)):
         item.add_marker(pytest.mark.slow)

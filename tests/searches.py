@@ -2,7 +2,7 @@
 
 A test with the marker `search(count)` gets that many seeds as its argument `seed`. A test with `@given` gets one seed,
 from which Hypothesis draws its examples. The seeds are the same at each commit, so that a change fails only for its own
-faults. `make soak` draws new ones.
+faults. `make soak` draws new ones. With `search(count, quick=N)`, `make test` runs exactly the first N.
 
 A seed that fails is added to failed_seeds.txt. Those are examined at every commit.
 """
@@ -47,7 +47,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "search(count): examines that many random cases; see tests/searches.py")
+    config.addinivalue_line("markers", "search(count, quick): examines that many random cases; see tests/searches.py")
 
 
 def _failed_seeds() -> dict[str, list[int]]:

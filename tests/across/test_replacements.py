@@ -146,3 +146,17 @@ def test_a_task_follows_a_constraint_that_came_without_a_restart(swarm):
     cluster.type("service create --name web nginx", "node update --label-add zone=east w1")
     cluster.type("service update --constraint-add node.labels.zone==east web", "node update --label-rm zone w1")
     assert cluster.running("web") == {}
+
+
+@pytest.mark.quick
+def test_a_drain_stops_its_task_if_the_download_takes_too_long(swarm):
+    cluster = swarm(workers=1, heartbeat=api.MINUTE)
+    cluster.type("service create --name web nginx")
+    cluster.in_server(lambda: cluster.add_worker("w2"))
+    cluster.model("web", "nginx", prepare="1h")
+    cluster.pass_time("5s")
+    cluster.type("node drain w1")
+    cluster.pass_time("9m")
+    assert cluster.running("web") == {"w1": 1}
+    cluster.pass_time("1m")
+    assert cluster.running("web") == {}

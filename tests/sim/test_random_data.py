@@ -7,6 +7,7 @@ import random
 
 import pytest
 from msgspec.structs import replace
+from sim.drawn_hosts import draw_host
 
 from swarmlab import api
 from swarmlab.control_plane.agent.exec import ControllerOperation
@@ -65,7 +66,7 @@ class DataSearch:
         )
         if rng.random() < 0.25:
             config = replace(config, managers=3)
-        self.cluster = SimCluster(config, load_simulation_host(rng.choice(("spread", "binpack", "rebalance"))))
+        self.cluster = SimCluster(config, self.draw_host())
         #: {(service, slot): the worker on which it has run}
         self.homes = {}
         #: Services with a volume may start first, and so have two tasks of a replica at once.
@@ -77,6 +78,12 @@ class DataSearch:
         self.cluster.run_for(api.seconds(5))
         for name in SERVICES:
             self.deploy(name, "good")
+
+    def draw_host(self):
+        return load_simulation_host(self.rng.choice(("spread", "binpack", "rebalance")))
+
+    def draw_spec(self, name, image):
+        return draw_spec(name, self.rng, image, self.may_overlap)
 
     def _add_worker(self):
         self.added += 1
@@ -125,7 +132,7 @@ class DataSearch:
         self.cluster.request_with_retry(request)
 
     def deploy(self, name, image):
-        spec = draw_spec(name, self.rng, image, self.may_overlap)
+        spec = self.draw_spec(name, image)
         if self.cluster.view.by_name(api.Service, name) is None:
             self.cluster.request_with_retry(lambda view, ids, now: controlapi.create_service(view, spec, ids, now))
         else:
@@ -202,19 +209,27 @@ class DataSearch:
         view, found = self.cluster.view, set()
         for task in view.tasks():
             home = self.homes.get((task.service_annotations.name, task.slot))
-            if task.node_id or task.desired_state > api.TaskState.RUNNING or home is None or home in self.stopped:
+            if task.node_id or task.desired_state > api.TaskState.RUNNING:
                 continue
-            node = self._find_node(home)
-            others = [
-                other
-                for other in view.tasks_on(node.id)
-                if other.status.state <= api.TaskState.RUNNING
-                and (other.service_id, other.slot) != (task.service_id, task.slot)
-            ]
-            cpus = sum(each.spec.resources.reservations.nano_cpus for each in (task, *others))
-            if node.spec.availability is api.Availability.ACTIVE and cpus <= NODE_CPUS * CPU:
+            # Without a home, room may be held for others. But the scheduler must have decided.
+            if self._has_room(task, home) if home else not task.status.err:
                 found.add(f"{task.id} of {task.service_annotations.name}: {task.status.err}")
         return found
+
+    def _has_room(self, task, home):
+        if home in self.stopped or (
+            task.spec.placement and f"node.hostname!={home}" in task.spec.placement.constraints
+        ):
+            return False
+        node = self._find_node(home)
+        others = [
+            other
+            for other in self.cluster.view.tasks_on(node.id)
+            if other.status.state <= api.TaskState.RUNNING
+            and (other.service_id, other.slot) != (task.service_id, task.slot)
+        ]
+        cpus = sum(each.spec.resources.reservations.nano_cpus for each in (task, *others))
+        return node.spec.availability is api.Availability.ACTIVE and cpus <= NODE_CPUS * CPU
 
     def check_recovery(self):
         """Check that all replicas run a new image, once all nodes are back."""
@@ -234,12 +249,33 @@ class DataSearch:
             found = [(task.status.state.name, task.spec.container.image, task.status.err) for task in tasks]
             assert found == [("RUNNING", "last", "")] * service.spec.replicated.replicas, self.done
 
+    def run(self):
+        for _ in range(3):
+            for _ in range(12):
+                self.step()
+            self.check_waits()
+        self.check_recovery()
 
-@pytest.mark.search(12)
+
+class VariedDataSearch(DataSearch):
+    """The same under any strategy, with background planning, priorities and changing constraints."""
+
+    def draw_host(self):
+        return draw_host(self.rng)
+
+    def draw_spec(self, name, image):
+        spec, rng = super().draw_spec(name, image), self.rng
+        if image != "last" and rng.random() < 0.25:
+            placement = api.Placement(constraints=(f"node.hostname!=w{rng.randint(1, 4)}",))
+            spec = replace(spec, task=replace(spec.task, placement=placement))
+        return replace(spec, annotations=api.Annotations(name, {"swarmlab.priority": rng.choice("005")}))
+
+
+@pytest.mark.search(12, quick=2)
 def test_a_replica_runs_at_its_volume_whenever_that_node_takes_it(seed):
-    search = DataSearch(seed)
-    for _ in range(3):
-        for _ in range(12):
-            search.step()
-        search.check_waits()
-    search.check_recovery()
+    DataSearch(seed).run()
+
+
+@pytest.mark.search(12, quick=3)
+def test_so_it_does_under_any_strategy_with_priorities_and_constraints(seed):
+    VariedDataSearch(seed).run()

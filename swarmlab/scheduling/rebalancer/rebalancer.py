@@ -215,7 +215,8 @@ class Rebalancer:
         before = self.term.state
         state = self.term.state = load_state(self.term.view)
         if state.halted and not before.halted:
-            yield Record("rebalance-halted", {"reason": state.halted, "reversal": self.automatic.is_reversal})
+            sign = {"reversal": True} if self.automatic.is_reversal else {}
+            yield Record("rebalance-halted", {"reason": state.halted, **sign})
         if state.paused and not before.paused:
             yield Record("rebalance-paused", {"reason": state.paused})
         if state.blocking_reason and not before.blocking_reason:

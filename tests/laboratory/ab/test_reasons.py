@@ -10,6 +10,7 @@ import pytest
 from command_line import run_command
 from msgspec.structs import replace
 
+from swarmlab.api import PendingCause
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_difference, describe_waits
 from swarmlab.laboratory.experiment import reason_recorder
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunReasons, RunResult, WaitCause, name_arms
@@ -128,7 +129,8 @@ def test_a_wait_that_both_arms_share_does_not_hide_the_new_one():
         return RunResult(run=Run(workload="", strategy=""), metrics={}, log_sha256="", reasons=RunReasons(waits=waits))
 
     shared = WaitCause("db", "too large on 4 nodes", 100)
-    new = WaitCause("web", "refused on 4 nodes", 20), WaitCause("web", "refused on 1 node", 15)
+    cause = PendingCause("plugin", ("mine",))
+    new = WaitCause("web", "refused on 4 nodes", 20, cause), WaitCause("web", "refused on 1 node", 15, cause)
     found = describe_waits([(result(shared), result(shared, *new, WaitCause("api", "other", 30)))], "AB")
     assert found == "Tasks of web wait longer under B, mostly for this cause: refused on 4 nodes."
     assert describe_waits([(result(shared), result(shared))], "AB").startswith("Tasks of db wait in both arms")

@@ -5,6 +5,7 @@ import json
 import re
 import shlex
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from command_line import run_command
@@ -19,6 +20,7 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
+from swarmlab.laboratory.ab.advice import _find_winners
 from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run
@@ -254,3 +256,12 @@ def test_a_verdict_same_says_why():
     near = compare("app.yml", "3x1cpu/1GiB", candidate="least-allocated", metrics="imbalance_cpu", seeds=6)
     assert near.verdict == "same"
     assert "Each judged metric has the same mean in both arms, and no other placement was seen." in near.summary
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "winners"), [("worse better", {1: "second"}), ("worse worse", {0: "baseline"}), ("worse same", {})]
+)
+def test_the_baseline_wins_only_against_all_candidates(verdicts, winners):
+    comparisons = [SimpleNamespace(verdict=each, gates=()) for each in verdicts.split()]
+    plan = SimpleNamespace(arms=["baseline", "first", "second"])
+    assert _find_winners(SimpleNamespace(plan=plan, comparisons=comparisons)) == winners

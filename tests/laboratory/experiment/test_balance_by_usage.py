@@ -116,3 +116,11 @@ def test_tied_tasks_wake_a_machine(run):
         usage=["0,webx,3,", "0,weby,3,"],
     )
     assert outcome(result) == (2, 0)
+
+
+@pytest.mark.quick
+def test_a_node_that_is_down_is_no_part_of_the_measured_balance(run):
+    result = run(
+        "spread", machines=[*TWO, "c,4,8GiB,"], events=["1m,c,stop"], tasks=["0,6,web,"], usage=["0,web,1,1GiB"]
+    )
+    assert result.series["imbalance_measured_cpu"][-1] == 0

@@ -132,7 +132,7 @@ def draw_node(rng, number):
 
 
 def draw_needs(rng):
-    rare = rng.choice([{}] * 5 + [{"max_replicas": 3}, {"preferences": ["node.labels.zone"]}, {"generic": "disk=1"}])
+    rare = rng.choice([{}] * 5 + [{"max_replicas": 3}, {"preferences": ["node.labels.zone"]}, {"generic": "disk=2"}])
     return {"cpus": rng.choice([0, 0.25, 1]), "memory": rng.choice([0, GIB]), **rare}
 
 
@@ -182,7 +182,7 @@ def play(seed):
     return code, decisions, harness.records, host.list_notes()
 
 
-@pytest.mark.search(60)
+@pytest.mark.search(60, quick=10)
 def test_the_fast_way_decides_as_the_obvious_loop(seed, monkeypatch):
     monkeypatch.setattr(plain_calls, "LEAST_SHARING", 1)
     monkeypatch.setattr(look_ahead, "MOST_ENTRIES", random.Random(seed).choice([30, 200_000]))
@@ -241,3 +241,23 @@ def test_a_static_score_is_not_called_for_each_task():
     host = a_host(score=lambda nodes: calls.append(1) or 1.0 * (nodes.label("zone") == "a"), is_static=True)
     assert sum(counts(place(host, NODES, a_service("web", 70)))[::2]) == 70
     assert len(calls) <= 3
+
+
+@pytest.mark.quick
+def test_a_pure_score_sees_all_units_that_each_task_takes():
+    nodes = [a_node("n1", generic="gpu=40"), a_node("n2", generic="gpu=20")]
+    harness = place(a_host(score=lambda node: node.free("gpu")), nodes, a_service("train", 11, generic="gpu=4"))
+    assert counts(harness) == [8, 3]
+
+
+@pytest.mark.quick
+def test_a_filter_sees_the_changed_label_of_a_running_neighbor():
+    host = a_host(filter=lambda node: not any("alone" in each.labels for each in node.tasks))
+    db, web = a_service("db", labels={"alone": "yes"}), a_service("web")
+    harness = SchedulerHarness(
+        [a_node("n1"), db, web, a_task("db.1", db, node="n1", state=api.TaskState.RUNNING)], host=host
+    )
+    harness.create(*tasks_of(web, 1))
+    assert counts(harness, "web") == [0]
+    harness.change(api.Service, "db", spec=a_service("db").spec)
+    assert counts(harness, "web") == [1]

@@ -23,6 +23,8 @@ from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself
 from swarmlab.scheduling.rebalancer.planner import find_advice
 from swarmlab.scheduling.rebalancer.short_nodes import TrialResult, find_short_nodes
 from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.testing import a_node, a_service
+from tests.plugin.hook_builders import a_host, place
 
 STOPS = "each service with one replica stops briefly when it moves"
 
@@ -86,9 +88,12 @@ def test_the_note_has_both_steps_if_only_together_they_bring_a_task():
         has_both = bool(wider.state.settings.allow and wider.state.settings.shared)
         return TrialResult((), guests + has_both * np.array([-1, 0, 1]))
 
-    assert "allow=one-replica shared=/srv/nas' would bring 1 task" in find_short_nodes(nodes, context, plan, "set").note
+    assert "allow=one-replica shared=/srv/nas' would bring 1 task" in str(
+        find_short_nodes(nodes, context, plan, "set").note
+    )
 
 
+@pytest.mark.quick
 def test_the_step_of_the_note_brings_what_it_says():
     cluster = start()
     assert not advise(cluster)
@@ -156,6 +161,7 @@ def test_replicas_refill_a_node_before_any_single_one():
 
 
 @pytest.mark.parametrize("elects", [False, True])
+@pytest.mark.quick
 def test_single_replicas_wait_while_nodes_go_in_turn(elects):
     cluster = start(allow="one-replica")
     cluster.deploy("web", replicas=3)
@@ -282,3 +288,13 @@ def test_the_step_refills_a_node_beside_all_kinds_of_rules(usage):
     cluster.wait(5)
     assert (count_tasks(cluster)[2] >= 6, advise(cluster), cluster.counts("web")[2]) == (True, "", 1)
     assert (cluster.counts("s0"), cluster.counts("s1"), cluster.counts("s2")) == ([1, 0, 0], data, cluster.counts("s3"))
+
+
+@pytest.mark.quick
+def test_a_drained_node_does_not_change_how_unequal_nodes_are_filled():
+    nodes = [a_node(f"n{size}", memory=size * 2**30) for size in (4, 8, 32)]
+    drained = a_node("old", memory=2**40, availability=api.Availability.DRAIN)
+    services = [a_service(f"s{at:02}", memory=2**30) for at in range(22)]
+    for cluster in (nodes, [*nodes, drained]):
+        found = place(a_host("rebalance"), cluster, *services).on()
+        assert [found[node.id] for node in nodes] == [2, 4, 16]

@@ -202,3 +202,20 @@ def test_an_older_task_does_not_take_the_room_of_one_that_returns(size, quarter,
     old = [a_task("old", node="home", state=S.RUNNING, desired=S.SHUTDOWN, **half)] * is_stopping
     harness = SchedulerHarness([a_node("home"), service, *old, a_task("a", **half), *returning(service)])
     assert (harness.task("a").node_id, find_result(harness)[0]) == ("", "waits" if is_stopping else "home")
+
+
+def test_a_volume_decides_before_a_directory():
+    record = ReplicaData("db", 1, {"/srv/a": ("n1",), "rows": ("n2",), "/srv/b": ("n1",)})
+    assert record.find_home({"/srv/a": False, "rows": True, "/srv/b": False}).node == "n2"
+
+
+@pytest.mark.parametrize("minutes", [(1, 5), (5, 1)])
+def test_each_limited_wait_ends_at_its_own_time(minutes):
+    harness = SchedulerHarness([a_node("n1", state=api.NodeState.DOWN), a_node("n2")])
+    for wait in minutes:
+        service = a_service(f"db{wait}", mounts=[a_volume(f"rows{wait}")], labels={RETURN_TO_DATA: f"{wait}m"})
+        harness.create(service, a_task(f"old{wait}", service, node="n1", state=S.FAILED, desired=S.SHUTDOWN))
+        harness.pass_time(1)
+        harness.create(a_task(f"new{wait}", service))
+    harness.pass_time(api.seconds(61))
+    assert [*harness.pending()] == ["new5"]

@@ -86,7 +86,10 @@ export class ArmPanel {
     this.#offer.update([label, command, hasHint, JSON.stringify(advice)], () => {
       const hint = hasHint ? [createElement("span", { className: "hint" }, POINTING_HINT)] : [];
       if (!label && advice)
-        return [`${advice.state}: `, ...advice.parts.map((one) => (one.is_command ? createCommand(one.text) : one.text))];
+        return [
+          `${advice.state}: `,
+          ...advice.parts.map((one) => (one.is_command ? createCommand(one.text) : one.text)),
+        ];
       if (!label) return hint;
       return [
         createElement("i", { className: "dashes" }),
