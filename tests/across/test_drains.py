@@ -1,11 +1,16 @@
 """The tasks of a drain are planned together, so priorities, solvers and limits apply to them as to new tasks."""
 
+from random import Random
+
 import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.recording import RoundFrame
+from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import DeferredGroups, Host, Strategy
-from swarmlab.scheduling.moves import REPLACES, REPLACES_ORDER, STOP_FIRST
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO, REPLACES, REPLACES_ORDER, STOP_FIRST
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 pytestmark = pytest.mark.quick
@@ -81,7 +86,7 @@ def test_a_drain_an_update_and_new_tasks_wait_for_one_search():
     pairs = [replaced(service, node, slot) for service, node in ((drained, "old"), (updated, "n1")) for slot in (1, 2)]
     objects = [DRAINED, a_node("n1", cpus=7), drained, updated, new, *tasks_of(new, 2)]
     harness = SchedulerHarness(objects, *pairs, host=Host(Patient(), strict=True), hurried=True, debounce=1)
-    assert [*harness.pending().values()] == [""] * 4
+    assert [*harness.pending().values()] == [""] * 6
     harness.pass_time(api.seconds(1.05))
     assert all(harness.task(new.id).node_id for _, new in pairs)
     assert all(harness.pending().values())
@@ -126,3 +131,86 @@ def test_a_stop_first_pair_reserves_the_larger_amount(resource, before, after, p
     assert (nodes_of(harness, "web"), harness.on("other")) == (["n1"], {"n1": 2})
     view = harness.seen()
     assert view.without_tasks([old.id]).capacity(view.group_of(other.id, 3)).tolist() == [2 - after]
+
+
+def with_plugins(*objects, strategy="spread"):
+    return SchedulerHarness(*objects, host=Host.load(strategy, ["affinity", "gang"], strict=True))
+
+
+def stuck(**labels):
+    """Return a service whose update finds no node, with its tasks."""
+    service = a_service("stuck", version=2, constraints=["node.id==none"], labels=labels)
+    return [service, *replaced(service, "n1", before=a_service("stuck"))]
+
+
+@pytest.mark.parametrize(("version", "wanted"), [(2, ["n1", ""]), (1, ["", "n1"])])
+def test_after_its_predecessor_has_stopped_an_update_keeps_its_place_and_a_drain_does_not(version, wanted):
+    web, high, drained = (
+        a_service("web", cpus=3, version=version),
+        a_service("high", cpus=3, labels=HIGH),
+        a_service("x"),
+    )
+    old, new = replaced(web, "n1", before=a_service("web"))
+    old = replace(old, desired_state=api.TaskState.SHUTDOWN, status=api.TaskStatus(state=api.TaskState.SHUTDOWN))
+    harness = SchedulerHarness(
+        [a_node("n1"), DRAINED, web, high, drained, old, new, a_task("high.1", high)], replaced(drained)
+    )
+    assert nodes_of(harness, "web", "high") == wanted
+
+
+@pytest.mark.parametrize(("sign", "wanted"), [("!=", "n3"), ("==", "n2")])
+def test_a_task_that_a_stuck_update_keeps_counts_for_its_leaving_neighbor(sign, wanted):
+    nodes = [a_node(f"n{at}", labels={"zone": zone}) for at, zone in enumerate("aab", 1)]
+    web = a_service(
+        "web", constraints=["node.id!=n1"], labels={"swarmlab.affinity.x": f"service{sign}stuck domain=zone"}
+    )
+    assert nodes_of(with_plugins(nodes, stuck(), web, replaced(web, "n1")), "web") == [wanted]
+
+
+@pytest.mark.parametrize("priority", ["-3", "5"])
+def test_a_gang_is_planned_whole_at_its_highest_priority(priority):
+    gang = [
+        a_service(name, cpus=2, labels={"swarmlab.gang": "g", "swarmlab.priority": own})
+        for name, own in (("a", priority), ("b", "9"))
+    ]
+    web = a_service("web", cpus=2, labels={"swarmlab.priority": "7"})
+    harness = with_plugins(
+        [a_node("n1"), DRAINED, web], stuck(), gang, replaced(web), [a_task(f"{each.id}.1", each) for each in gang]
+    )
+    assert nodes_of(harness, "a", "b", "web") == ["n1", "n1", ""]
+
+
+@pytest.mark.parametrize(("labels", "wanted"), [(HIGH, ["n1", ""]), ({}, ["", "n1"])])
+def test_a_growing_update_goes_before_a_drain_only_with_a_higher_priority(labels, wanted):
+    web, drained = a_service("a", cpus=3, labels=labels), a_service("b", cpus=3)
+    harness = SchedulerHarness(
+        [DRAINED, a_node("n1"), web, drained], replaced(web, "n1", before=a_service("a")), replaced(drained)
+    )
+    assert nodes_of(harness, "a", "b") == wanted
+
+
+def test_the_solver_does_not_trade_a_drained_task_for_new_ones(needs_solver):
+    web, new = a_service("web", cpus=4), a_service("new", 2, cpus=2)
+    objects = [
+        DRAINED,
+        a_node("n1"),
+        web,
+        new,
+        *replaced(web),
+        *tasks_of(new, 2),
+        *stuck(**{"swarmlab.priority": "-1"}),
+    ]
+    assert nodes_of(with_plugins(objects, strategy="optimal"), "web") == ["n1"]
+
+
+def test_a_move_waits_for_the_search_of_a_drain_also_in_a_replay():
+    web, other, rounds = a_service("web", cpus=3), a_service("other", cpus=3), []
+    old, new = replaced(other, "n2")
+    move = replace(new, annotations=api.Annotations(labels={MOVE_FROM: old.id, MOVE_TO: "n1"}))
+    objects = [DRAINED, a_node("n1"), a_node("n2"), web, other, old, move, *replaced(web)]
+    harness = SchedulerHarness(objects, host=Host(Patient(), strict=True), hurried=True, debounce=1, lead=False)
+    harness.scheduler._on_round = lambda now, later, _: rounds.append(RoundFrame(at=now, put_off=later))
+    shadow = ShadowScheduler(Host.load(), harness.lead().view, FailureHistory(), Random(1))
+    assert shadow.decide(rounds[0], None).placed == {}
+    harness.pass_time(api.seconds(1.05))
+    assert nodes_of(harness, "web", "other") == ["n1", ""]

@@ -27,9 +27,7 @@ from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.formats.kubernetes.store_labels import BY_HINT, HINT, KUBERNETES, PLACED_BY
 from swarmlab.formats.kubernetes.workloads import to_node
 from swarmlab.framework.store import Store
-from swarmlab.scheduling.facts.pending_causes import (
-    GATES,
-)
+from swarmlab.scheduling.facts.pending_causes import GATES
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
 

@@ -29,11 +29,7 @@ from swarmlab.scheduling.allocator.carriers import (
 from swarmlab.scheduling.allocator.networks import driver_state_name
 from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, describe_ways_out, find_longest_wait, name_on_node
 from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
-from swarmlab.scheduling.facts.pending_causes import (
-    TURN,
-    read_cause,
-    waits_for_data,
-)
+from swarmlab.scheduling.facts.pending_causes import TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
 from swarmlab.scheduling.facts.task_states import is_live
 

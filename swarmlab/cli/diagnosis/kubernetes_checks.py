@@ -9,10 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, ClusterFacts, problem
 from swarmlab.cli.output.formats import count_text, some_names
-from swarmlab.scheduling.facts.pending_causes import (
-    GATES,
-    read_cause,
-)
+from swarmlab.scheduling.facts.pending_causes import GATES, read_cause
 
 #: The versions of Kubernetes on which pods were placed and moved.
 TESTED_VERSIONS = ("1.31", "1.33", "1.34")

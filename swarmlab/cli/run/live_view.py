@@ -22,9 +22,7 @@ from swarmlab.cli.output.short_names import shorten_names
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.node_availability import shown_availability
-from swarmlab.scheduling.facts.pending_causes import (
-    find_queue_place,
-)
+from swarmlab.scheduling.facts.pending_causes import find_queue_place
 from swarmlab.scheduling.facts.service_health import counts_completions
 
 #: Colours of services, in the order in which they were created.

@@ -23,11 +23,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     name_on_node,
     to_shared_storage,
 )
-from swarmlab.scheduling.facts.pending_causes import (
-    VOLUME_TAKEN,
-    read_cause,
-    waits_for_data,
-)
+from swarmlab.scheduling.facts.pending_causes import VOLUME_TAKEN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData, to_replica_data
 from swarmlab.scheduling.facts.task_states import age_key, is_live
 from swarmlab.scheduling.moves import REBALANCER_STATE

@@ -56,9 +56,9 @@ class PluginNotes:
         self._ties: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
         self._version: object = None
         self._unread: NodeTable | None = None
-        #: {strategy or plugin: {subject: note}}. An empty note is settled: its hook has had an effect.
         #: {plugin: the service of its note "piled"}
         self._piled: dict[str, str] = {}
+        #: {strategy or plugin: {subject: note}}. An empty note is settled: its hook has had an effect.
         self._notes: defaultdict[str, dict[str, str]] = defaultdict(dict)
 
     def record(self, plugin: str | None, work: Callable[[], _T]) -> _T:

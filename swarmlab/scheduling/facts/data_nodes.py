@@ -13,10 +13,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
 from swarmlab.plugin.move_rules import is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
-from swarmlab.scheduling.facts.pending_causes import (
-    DATA,
-    VOLUME_TAKEN,
-)
+from swarmlab.scheduling.facts.pending_causes import DATA, VOLUME_TAKEN
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 
 #: Label of a service. "true": its replicas always wait for their data; a duration: for so long; "false": they are

@@ -24,10 +24,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
 from swarmlab.scheduling.facts.job_labels import successor_labels
-from swarmlab.scheduling.facts.pending_causes import (
-    PREDECESSOR,
-    read_cause,
-)
+from swarmlab.scheduling.facts.pending_causes import PREDECESSOR, read_cause
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,

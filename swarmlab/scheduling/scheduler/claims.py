@@ -62,15 +62,18 @@ class Claims:
         if self._stage not in _OPEN_IN[claim.kind]:
             self._count_on_nodes([claim], 1)
 
+    def _enter(self, stage: Stage) -> None:
+        """Let the claims count as in this stage."""
+        for kind, stages in _OPEN_IN.items():
+            if (stage in stages) != (self._stage in stages):
+                self._count_on_nodes(self._claims[kind].values(), -1 if stage in stages else 1)
+        self._stage = stage
+
     @contextmanager
     def open_to(self, step: RoundStep) -> Iterator[SchedulerView]:
         """Free all that the tasks of the step may take, for the context. Yield the view without that."""
         changes, tasks = self._changes, []
-        if step.stage is not self._stage:
-            for kind, stages in _OPEN_IN.items():
-                if (step.stage in stages) != (self._stage in stages):
-                    self._count_on_nodes(self._claims[kind].values(), -1 if step.stage in stages else 1)
-            self._stage = step.stage
+        self._enter(step.stage)
         if step.stage in REPLACING:
             tasks = [task for batch in step.batches for task in batch.tasks]
         closed, earlier = changes.view, len(changes.placed)

@@ -34,10 +34,11 @@ class UnplacedTasks(NamedTuple):
 
 
 class StepPlacer:
-    """Each method returns the tasks that are left. `put_off`: `deferred` of the recorded round, in a replay."""
+    """`check` and `plan` return the tasks that are left. `put_off`: `deferred` of the round that is replayed."""
 
     def __init__(self, changes: RoundChanges, host: Host, put_off: Collection[str]) -> None:
         #: Ids of the groups that a later round decides. "ID after N": all but its first N tasks.
+        #: "step:ID": all groups of the step that begins with this one.
         self.deferred: list[str] = []
         #: The delays after which strategies can decide about them.
         self.delays: list[api.Duration] = []
@@ -46,6 +47,17 @@ class StepPlacer:
         self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
         self._put_off = {name: int(count or 0) for name, _, count in (each.partition(_AFTER) for each in put_off)}
         self._searching, self._awaits_search = set[Strategy](), False
+
+    def admit(self, step: RoundStep) -> bool:
+        """Return whether this round decides the step. It waits for an earlier one's search, and for the time limit."""
+        if not step.batches:
+            return True
+        first, waits = step.batches[0], self._awaits_search
+        if self.pause is not None and step.stage is Stage.IN_PLACE:
+            waits |= self.pause.stops(first.to_group(self._snapshot))
+        if waits:
+            self.deferred.append(f"step:{first.id}")
+        return not (waits or f"step:{first.id}" in self._put_off)
 
     def check(self, step: RoundStep) -> list[UnplacedTasks]:
         """Assign each task to its given node, if that takes it."""
@@ -128,11 +140,16 @@ class StepPlacer:
             return host.caller.run_untimed(lambda: record_placement(view, group, placement, host, strategy))
 
         pause = None if stage is Stage.SMALLER_RIVALS else self.pause  # The global service would take their nodes.
-        if pause is not None and stage is not Stage.IN_PLACE:
-            pause.failover.update(name for name, batch in left.items() if self._is_failover(batch.tasks[0]))
+        if pause is not None:
+            ends = ((name, task) for name, batch in left.items() for task in (batch.tasks[0], batch.tasks[-1]))
+            pause.failover.update(
+                name for name, task in ends if stage is not Stage.IN_PLACE and self._is_failover(task)
+            )
         with changes.view.observing(note):
             parts, held = plan_with_gangs(requested, changes.view, host, pause)
             changes.assign_plans(parts, groups, left, recorded)
+        if pause is not None and stage is Stage.IN_PLACE and not left[requested[0].id].tasks:
+            pause.on_placement()
         for name in sorted(pause.stopped.intersection(groups)) if pause else ():
             placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
             self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
@@ -145,10 +162,7 @@ class StepPlacer:
         return bool(task.service_id) and (is_delayed or self._snapshot.slot_size(task.service_id, task.slot) > 1)
 
     def _search(self, groups: list[Group]) -> list[Group]:
-        """Return the groups that are placed now. If a whole step waits for a background search, later ones do."""
-        if self._awaits_search:
-            self.deferred += [group.id for group in groups]
-            return []
+        """Begin or continue the background search. Return the groups that are placed now."""
         later = self._host.think(groups, self._changes.view, self._searching)
         if waiting := set(later.groups):
             self.deferred += later.groups

@@ -7,15 +7,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Group, Placement
-from swarmlab.scheduling.facts.data_nodes import (
-    describe_unready,
-    find_longest_wait,
-)
-from swarmlab.scheduling.facts.pending_causes import (
-    DATA,
-    PREDECESSOR,
-    VOLUME_TAKEN,
-)
+from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
+from swarmlab.scheduling.facts.pending_causes import DATA, PREDECESSOR, VOLUME_TAKEN
 from swarmlab.scheduling.facts.task_states import created_at
 from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group

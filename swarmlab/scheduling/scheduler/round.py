@@ -59,7 +59,7 @@ class SchedulingRound:
         claims = Claims(changes, self._host)
         steps = StepQueue(tasks, changes.view, self._host, claims.predecessors)
         placer = StepPlacer(changes, self._host, deferred)
-        for step in steps:
+        for step in filter(placer.admit, steps):
             with claims.open_to(step) as closed:
                 unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
                 self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))

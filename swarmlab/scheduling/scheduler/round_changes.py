@@ -322,7 +322,8 @@ class RoundChanges:
                 misses=nearest_refusals(self.view.table, group, refused, rows),
             )
             self._history.add(LazyDecisionRecord(record), [task.id for task in tasks])
-        filters = tuple(sorted({shortage.filter for shortage in found if shortage.nodes}))
+        # The shortages are those of all nodes, which say nothing about a task that has its node.
+        filters = () if tasks[0].node_id else tuple(sorted({shortage.filter for shortage in found if shortage.nodes}))
         errors = [(str(reason), api.PendingCause(code or reason.code, filters)) for reason in reasons]
         changed = [
             (task, text, cause)

@@ -2,6 +2,9 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import IntEnum, auto
+from itertools import groupby
+from math import inf
+from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
@@ -10,9 +13,9 @@ from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.replica_data import ServiceData
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
-from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping, occupies_node
+from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -22,12 +25,12 @@ RETURN_GROUP = f"{DATA}:"
 
 
 class Stage(IntEnum):
-    """The kinds of steps, in their order."""
+    """The kinds of steps, in their order. Those of `EVICTED` and `IN_PLACE` alternate by priority."""
 
     DATA = auto()  # A replica returns to its local data.
     GLOBAL = auto()  # Tasks that have their node already.
-    IN_PLACE = auto()  # A successor that may take the node of its predecessor.
-    EVICTED = auto()  # The other successors, and new tasks with a higher priority.
+    EVICTED = auto()  # Successors that need another node, or new tasks with a higher priority.
+    IN_PLACE = auto()  # One successor that may take the place of its predecessor.
     JOINT = auto()  # Replicas that return to their data only with their gang or their partners.
     SMALLER_RIVALS = auto()  # New tasks that would find no node after a global service with anti-affinity to them.
     LARGER_GLOBAL = auto()  # That global service.
@@ -87,8 +90,7 @@ class StepQueue:
         yield from (_to_confirmation(Stage.GLOBAL, batch) for batch in preassigned if batch.id not in larger)
         in_place, evicted = self._take_successors()
         joint = self._take_joint()
-        yield from (RoundStep(Stage.IN_PLACE, [one]) for one in sorted(in_place, key=self._rank))
-        yield from (RoundStep(Stage.EVICTED, batches) for batches in self._join_evicted(evicted))
+        yield from self._order_successors(in_place, self._split_evicted(evicted))
         if joint:
             yield RoundStep(Stage.JOINT, joint, returns=self.joint)
         if smaller:
@@ -137,20 +139,29 @@ class StepQueue:
         return batch.names
 
     def _take_successors(self) -> tuple[list[TaskBatch], list[tuple[TaskBatch, api.Task]]]:
-        """Return those that may stay on their nodes, and the others with their batches. Drop the bound tasks."""
+        """Return those with a place of their own, and the others with their batches. Drop the bound tasks."""
         free = self._tasks.successors - self.returns.keys() - self._with_gang
         in_place, evicted = list[TaskBatch](), list[tuple[TaskBatch, api.Task]]()
         for batch in self._rest if free else ():
             for task in (each for each in batch.tasks if each.id in free):
-                old = self._snapshot.task(predecessor_of(task))
-                node = self._snapshot.node(old.node_id) if old is not None and occupies_node(old) else None
-                if node is not None and api.node_takes_tasks(node) and meets_constraints(task.spec, node):
+                if self._has_place(task):
                     in_place.append(batch.to_part([task]))
                 else:
                     evicted.append((batch, task))
         if taken := free | self.returns.keys():
             self._rest = [rest for batch in self._rest if (rest := batch.without(taken)).tasks]
         return in_place, evicted
+
+    def _has_place(self, new: api.Task) -> bool:
+        """Return whether the predecessor has a place that no other task of a step may take."""
+        old = self._snapshot.task(predecessor_of(new))
+        node = self._snapshot.node(old.node_id) if old is not None else None
+        if old is None or node is None or node.spec.availability is api.Availability.DRAIN:
+            return False
+        if not is_live(old):
+            return old.spec_version != new.spec_version  # An update has stopped it to make room for this task.
+        may_stay = api.node_takes_tasks(node) and meets_constraints(new.spec, node)
+        return may_stay or self._view.has_counting_rules(new.service_id)
 
     def _take_joint(self) -> list[TaskBatch]:
         if not self.returns:
@@ -162,29 +173,39 @@ class StepQueue:
         tied = self._take(lambda batch: batch.tasks[0].service_id in partners or self._find_gang(batch) in gangs)
         return [*(each.to_batch("/joint") for each in self.joint.values()), *tied]
 
-    def _join_evicted(self, evicted: Sequence[tuple[TaskBatch, api.Task]]) -> list[list[TaskBatch]]:
-        """Return the batches of each step. Usually there is one, so that priorities and solvers apply to all.
+    def _split_evicted(self, evicted: Sequence[tuple[TaskBatch, api.Task]]) -> list[tuple[int, TaskBatch]]:
+        """Return the batches, each with the number of its step. Usually all have 0, so that a solver gets them at once.
 
-        If a rule counts tasks, as a limit by zone does, those of two nodes could take each other's places in it. Then
-        each node has a step for each priority.
+        If a rule counts tasks, as a limit by zone does, those of two nodes could take each other's places in it.
         """
-        if not evicted:
-            return []
-        has_rules = any(self._view.has_counting_rules(task.service_id) for _, task in evicted)
-        found: dict[tuple[str, str], tuple[TaskBatch, list[api.Task]]] = {}
+        numbers: dict[str, int] = {}
+        parts: dict[tuple[int, str], tuple[TaskBatch, list[api.Task]]] = {}
         for batch, task in evicted:
-            old = self._predecessors.get(task.id) if has_rules else None
-            found.setdefault((old.node_id if old else "", batch.id), (batch, []))[1].append(task)
-        parts = [(node, batch.to_part(tasks)) for (node, _), (batch, tasks) in found.items()]
-        last = max(self._rank(batch) for _, batch in parts)
-        gangs = {self._find_gang(batch) for batch in self._rest if self._rank(batch) >= last} - {""}
-        higher = self._take(lambda batch: self._rank(batch) < last and self._find_gang(batch) not in gangs)
-        parts += [("", batch) for batch in higher]
-        is_split = len({node for node, _ in parts}) > 1
-        steps: dict[tuple[int, bool, str], list[TaskBatch]] = {}
-        for node, batch in parts:
-            steps.setdefault((self._rank(batch) if is_split else 0, not node, node), []).append(batch)
-        return [steps[key] for key in sorted(steps)]
+            old, number = self._predecessors.get(task.id), 0
+            if self._view.has_counting_rules(task.service_id):
+                number = numbers.setdefault(old.node_id if old else "", len(numbers))
+            parts.setdefault((number, batch.id), (batch, []))[1].append(task)
+        return [(number, batch.to_part(tasks)) for (number, _), (batch, tasks) in parts.items()]
+
+    def _order_successors(self, in_place: list[TaskBatch], evicted: list[tuple[int, TaskBatch]]) -> Iterator[RoundStep]:
+        """Yield their steps by priority, among those of new tasks that outrank an evicted one."""
+        gangs: dict[str, int] = {}
+        for batch in (*self._rest, *(batch for _, batch in evicted)) if evicted else ():
+            if gang := self._find_gang(batch):
+                gangs[gang] = min(self._rank(batch), gangs.get(gang, self._rank(batch)))
+
+        def rank(batch: TaskBatch) -> float:
+            return gangs.get(self._find_gang(batch), self._rank(batch))
+
+        entries = [(rank(batch), number, Stage.EVICTED, batch) for number, batch in evicted]
+        if entries:
+            last, number = max(entry[0] for entry in entries), len(evicted) + len(in_place)
+            entries += [(rank(new), number, Stage.EVICTED, new) for new in self._take(lambda one: rank(one) < last)]
+        for number, one in enumerate(in_place, len(evicted)):
+            # Once its predecessor has stopped, nothing else holds its place.
+            entries.append((rank(one) if one.names[0] in self._predecessors else -inf, number, Stage.IN_PLACE, one))
+        for (_, stage), own in groupby(sorted(entries, key=itemgetter(0, 1)), key=itemgetter(1, 2)):
+            yield RoundStep(stage, [batch for *_, batch in own])
 
 
 def _to_confirmation(stage: Stage, batch: TaskBatch) -> RoundStep:

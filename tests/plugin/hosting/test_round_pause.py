@@ -34,10 +34,10 @@ class SlowPlugin:
     def run(self, work, _):
         return work()
 
-    def start(self, *objects, terms=None):
+    def start(self, *objects, terms=None, strategy="spread"):
         hooks = {"swarmlab_score": lambda node: self.score(node), "swarmlab_affinity": lambda: terms}
         plugin = SimpleNamespace(**{name: hookimpl(each) for name, each in hooks.items()})
-        host = Host(Host.load("spread").strategy, {"mine": plugin}, watch=self, catalog=load_installed())
+        host = Host(Host.load(strategy).strategy, {"mine": plugin}, watch=self, catalog=load_installed())
         return SchedulerHarness(NODES, *objects, host=host, hurried=True, debounce=api.MILLISECOND, lead=False)
 
 
@@ -126,3 +126,16 @@ def test_failover_keeps_its_priorities_and_its_time_limit():
     slow, services = SlowPlugin(), [a_service(f"s{at}") for at in range(30)]
     slow.start(services, *(lost(each, 1) for each in services)).lead()
     assert 400 * api.MILLISECOND < slow.time < 500 * api.MILLISECOND
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("strategy", ["spread", "optimal-moves"])
+def test_a_parallel_update_takes_several_rounds(strategy, needs_solver):
+    web, slow = a_service("web", 20), SlowPlugin()
+    old = [a_task(f"a{slot}", web, slot=slot, node="n0", state=api.TaskState.RUNNING) for slot in range(1, 21)]
+    labels = [api.Annotations(labels={"swarmlab.replaces": task.id}) for task in old]
+    new = [a_task(f"b{slot}", web, slot=slot, annotations=own) for slot, own in enumerate(labels, 1)]
+    harness = slow.start(web, old, new, strategy=strategy).lead()
+    assert 10 < len(harness.pending()) < 20
+    harness.pass_time(api.MINUTE)
+    assert not harness.pending()

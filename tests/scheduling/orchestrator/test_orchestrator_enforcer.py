@@ -284,3 +284,11 @@ def test_a_harmless_change_of_a_node_is_ignored() -> None:
         10,
     )
     assert part.step(Committed(moved.snapshot, moved.changes), START) == []
+
+
+def test_a_new_leader_keeps_only_tasks_that_meet_their_own_or_the_previous_constraints() -> None:
+    node, wrong = a_machine(4), a_spec(constraints=("node.labels.zone == c",))
+    tasks = a_task("t1"), a_task("t2", constraints=("node.labels.zone == b",))
+    for previous, wanted in ((wrong, ["t2"]), (None, ["t2"]), (a_spec(), [])):
+        view = a_view(node, Service(id=ServiceId("web"), spec=wrong, previous_spec=previous), *tasks)
+        assert [task.id for task, _ in find_violating_tasks(node, view, node)] == wanted

@@ -12,12 +12,7 @@ from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.plugin import Group, Ints, Proof, Refusals
 from swarmlab.scheduling.facts.data_nodes import describe_ways_out
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
-from swarmlab.scheduling.facts.pending_causes import (
-    NEVER_FITS,
-    TURN,
-    read_cause,
-    waits_for_data,
-)
+from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first

@@ -9,10 +9,7 @@ from swarmlab import api
 from swarmlab.plugin import UNKNOWN_RUN_TIME
 from swarmlab.plugin.hosting.queues.job_placer import TurnReport
 from swarmlab.scheduling.facts.job_labels import PLACES, QUEUED, STOPPED
-from swarmlab.scheduling.facts.pending_causes import (
-    NEVER_FITS,
-    TURN,
-)
+from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
 from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,

@@ -91,9 +91,9 @@ class TurnDraft(ClusterPlacer):
         self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
         self._shortcuts = host.shortcuts
         self._has_refused_shape = False
-        #: {job: whether affinity terms apply to it}
         #: Whether the strategies have left out a job that may have room.
         self.has_failed_plan = False
+        #: {job: whether affinity terms apply to it}
         self._has_terms: dict[str, bool] = {}
         #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
         self._branches: dict[frozenset[str], SchedulerView] = {}
