@@ -205,7 +205,7 @@ class Optimal(Strategy):
         batch = self._prepare(greedy, groups, view, self.name)
         if isinstance(batch, Plan):
             return batch
-        if pending is None and self._wait and sum(group.count for group in groups) == 1:
+        if pending is None and self._wait and sum(group.count for group in groups if view.capacity(group).any()) < 2:
             search = batch.create_search()  # The next task of a rolling update needs only a few steps.
             search.run.advance(SLICE)
             return _with_gaps(search.to_plan(NO_GAIN), batch.gaps)

@@ -1,8 +1,8 @@
 """Gang scheduling: plans that place the tasks of a gang, or of a job, all or none."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from itertools import takewhile
+from collections.abc import Container, Iterable, Mapping, Sequence
+from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from swarmlab import api
@@ -10,6 +10,7 @@ from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
 from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.scheduler.filters import resource_capacity
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Name of the shortage that explains why a gang or a job waits.
@@ -47,23 +48,55 @@ def plan_with_gangs(
     units |= {(GANG, name): groups for name, groups in gangs.items()}
     groups = view.order_tied(requested)
     if not units:
-        host.pause = None if view.has_followers else pause
-        try:
-            return GangPlan(host.plan_groups(groups, view), {})
-        finally:
-            host.pause = None
+        return GangPlan(_plan_singles(groups, view, host, pause), {})
     waiting, attempts = dict[str, api.Shortage](), Counter[str]()
     dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
+    for name, own in gangs.items() if pause else ():  # A gang without room must not lift the time limit.
+        room = sum(min(group.count, int(resource_capacity(group, view.table).sum())) for group in own)
+        if room < (size := sum(group.count for group in own)):
+            dropped.setdefault((GANG, name), _describe_room(room, size))
     while True:
         for (kind, name), why in dropped.items():
             waiting |= {group.id: api.Shortage(GANG, f"{kind} {name}: {why}", 0) for group in units.pop((kind, name))}
         groups = [group for group in groups if group.id not in waiting]
-        parts = host.plan_groups(groups, view)
+        parts = host.plan_groups(groups, view) if units else _plan_singles(groups, view, host, pause)
         placed = _count_placed(parts)
         if behind := _find_dependent(gangs.values(), placed, attempts) - waiting.keys():
             groups, dropped = sorted(groups, key=lambda group: group.id in behind), {}
         elif not (dropped := _find_unfitting(units, parts, view)):
             return GangPlan((*parts, *_empty_plans(requested, waiting, host)), waiting)
+
+
+def _plan_singles(
+    groups: Sequence[Group], view: SchedulerView, host: Host, pause: RoundPause | None
+) -> tuple[StrategyPlan, ...]:
+    """Return the plans for groups without a gang or a job."""
+    host.pause = None if view.has_followers else pause
+    try:
+        parts = host.plan_groups(groups, view)
+    finally:
+        host.pause = None
+    return _until_retry(parts, view, pause.stopped if pause else ()) if host.hooks.filters else parts
+
+
+def _until_retry(
+    parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]
+) -> tuple[StrategyPlan, ...]:
+    """End the plans before a lower priority, if a filter accepts a rejected task by then. The next round goes on."""
+    groups, placed = {group.id: group for part in parts for group in part.groups}, _count_placed(parts)
+    short = [group for group in groups.values() if placed[group.id] < group.count and group.id not in paused]
+    placements = tuple(each for part in parts for each in part.plan.placements if each.total)
+    for end, (last, following) in enumerate(pairwise(groups[each.group].priority for each in placements), 1):
+        if following < last and (higher := [group for group in short if group.priority > following]):
+            after, kept = view.after(Plan(placements[:end])), set(placements[:end])
+            if any(after.capacity(group).any() for group in higher):
+                plans = (Plan(tuple(each for each in part.plan.placements if each in kept)) for part in parts)
+                return tuple(part._replace(plan=plan) for part, plan in zip(parts, plans, strict=True))
+    return parts
+
+
+def _describe_room(room: int, tasks: int) -> str:
+    return f"room for {room} of {tasks} tasks"
 
 
 def _find_unfitting(
@@ -83,7 +116,7 @@ def _find_unfitting(
         room[first] = found[first]
     else:
         room = {unit: count for unit, count in found.items() if unit[0] == GANG}
-    return {unit: f"room for {count} of {sizes[unit]} tasks" for unit, count in room.items() if count < sizes[unit]}
+    return {unit: _describe_room(count, sizes[unit]) for unit, count in room.items() if count < sizes[unit]}
 
 
 def _count_room(group: Group, unit: Sequence[Group], view: SchedulerView) -> int:
@@ -109,7 +142,7 @@ def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], atte
 
 def job_shortage(job: str, room: int, tasks: int) -> api.Shortage:
     """Return why a job waits that has room for a part of its tasks."""
-    return api.Shortage(GANG, f"job {job}: room for {room} of {tasks} tasks", 0)
+    return api.Shortage(GANG, f"job {job}: {_describe_room(room, tasks)}", 0)
 
 
 def _count_placed(parts: Iterable[StrategyPlan]) -> Counter[str]:

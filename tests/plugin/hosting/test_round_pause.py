@@ -1,10 +1,11 @@
 """A live round with a slow plugin ends in time, the next one goes on, and a replay repeats each of them."""
 
 import random
-from itertools import pairwise
+from itertools import count, pairwise
 from types import SimpleNamespace
 
 import pytest
+from swarmlab_plugins import gang
 
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
@@ -36,8 +37,9 @@ class SlowPlugin:
 
     def start(self, *objects, terms=None, strategy="spread"):
         hooks = {"swarmlab_score": lambda node: self.score(node), "swarmlab_affinity": lambda: terms}
+        hooks["swarmlab_filter"] = lambda node: True
         plugin = SimpleNamespace(**{name: hookimpl(each) for name, each in hooks.items()})
-        host = Host(Host.load(strategy).strategy, {"mine": plugin}, watch=self, catalog=load_installed())
+        host = Host(Host.load(strategy).strategy, {"mine": plugin, "gang": gang}, watch=self, catalog=load_installed())
         return SchedulerHarness(NODES, *objects, host=host, hurried=True, debounce=api.MILLISECOND, lead=False)
 
 
@@ -90,10 +92,10 @@ def test_a_global_service_does_not_take_the_nodes_of_a_paused_rival():
     assert play([db, agent], *agents, terms=apart("db", "agent")) == [12, 1]
 
 
-def lost(service, count):
+def lost(service, replicas):
     """Return failed tasks, and their replacements, which are younger than all others."""
     failed = {"node": "n0", "state": api.TaskState.FAILED, "desired": api.TaskState.SHUTDOWN}
-    old = [a_task(f"old-{service.id}.{slot}", service, slot=slot, **failed) for slot in range(1, count + 1)]
+    old = [a_task(f"old-{service.id}.{slot}", service, slot=slot, **failed) for slot in range(1, replicas + 1)]
     return [*old, *(a_task(f"z-{service.id}.{task.slot}", service, slot=task.slot) for task in old)]
 
 
@@ -139,3 +141,20 @@ def test_a_parallel_update_takes_several_rounds(strategy, needs_solver):
     assert 10 < len(harness.pending()) < 20
     harness.pass_time(api.MINUTE)
     assert not harness.pending()
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("cpus", "wanted"), [(6, [0, 8]), (1, [2, 20])])
+def test_only_a_gang_with_room_lifts_the_time_limit(cpus, wanted):
+    pair, web = a_service("pair", 2, cpus=cpus, labels={"swarmlab.gang": "true"}), a_service("web", 20)
+    harness = SlowPlugin().start([pair, web], tasks_of(pair, 2), tasks_of(web, 20)).lead()
+    assert [sum(counts(harness, name)) for name in ("pair", "web")] == wanted
+
+
+@pytest.mark.quick
+def test_an_update_that_finds_no_node_does_not_start_the_time_limit():
+    stuck, slow = a_service("stuck", cpus=9), SlowPlugin()
+    old = a_task("a", a_service("stuck"), node="n0", state=api.TaskState.RUNNING)
+    new = a_task("b", stuck, annotations=api.Annotations(labels={"swarmlab.replaces": "a"}))
+    slow.now = count(0, api.SECOND).__next__
+    assert slow.start([stuck, old, new, a_task("c")]).lead().task("c").node_id

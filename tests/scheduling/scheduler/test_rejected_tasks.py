@@ -6,7 +6,7 @@ from swarmlab import api
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Host, Strategy
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
-from tests.plugin.hook_builders import a_host
+from tests.plugin.hook_builders import a_host, place
 
 pytestmark = pytest.mark.quick
 
@@ -67,3 +67,12 @@ def test_a_queue_tries_a_job_again_after_the_start_of_a_later_one(tmp_path):
     (jobs := tmp_path / "jobs.csv").write_text("job,arrival,duration,cpus\na,0,100,2\nb,10,100,1\nc,20,100,2\n")
     result = run_workload(str(jobs), "2x4cpu/4GiB", "spread", plugins=[str(plugin)], queue=str(queue))
     assert sorted(job.start_seconds for job in result.periods) == pytest.approx([0, 20, 20], abs=1)
+
+
+@pytest.mark.parametrize("strategy", ["spread", "optimal"])
+def test_the_retry_comes_before_a_lower_priority_takes_the_room(strategy, needs_solver):
+    sizes = {"backup": 2, "db": 1, "huge": 9}
+    high = [a_service(name, cpus=cpus, labels={"swarmlab.priority": "9"}) for name, cpus in sizes.items()]
+    harness = place(a_host(strategy, filter=beside_db), NODES[:1], *high, a_service("low", 3, cpus=1))
+    assert [harness.on(name)["n1"] for name in ("backup", "db", "low")] == [1, 1, 1]
+    assert all("insufficient resources" in why for why in harness.pending().values())
