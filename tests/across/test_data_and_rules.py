@@ -35,6 +35,7 @@ def list_images(cluster, name="db"):
         ("node update --label-rm web w1", "node update --label-add web=yes w1", 0),
     ],
 )
+@pytest.mark.quick
 def test_a_gang_returns_to_its_data_whole_or_not_at_all(swarm, flags, obstacle, remedy, waits):
     cluster = swarm("--plugin gang --strategy binpack")
     cluster.type(
@@ -105,6 +106,7 @@ def test_a_replica_that_waits_is_no_partner(swarm):
         "--reserve-cpu 2 --label swarmlab.priority=9",
     ],
 )
+@pytest.mark.quick
 def test_a_pending_task_does_not_take_the_place_of_a_replica(swarm, gang, event, rival):
     cluster = swarm("--plugin gang", workers=1)
     cluster.type(f"service create --name db {VOLUME} {gang} --reserve-cpu 3 postgres")

@@ -129,6 +129,7 @@ def test_an_update_that_the_node_refuses_warns_and_stops_nothing_until_a_node_is
     assert cluster.running("db") == {"w2": 1}
 
 
+@pytest.mark.quick
 def test_data_is_given_up_only_for_a_replica_that_waits_and_only_once(crowded):
     cluster = crowded(VOLUME)
     assert "db.1 does not wait for its data" in cluster.run("service update --give-up-data 1 db").err
@@ -161,6 +162,7 @@ def test_a_bad_choice_changes_nothing(crowded, flags, error):
 
 
 @pytest.mark.parametrize(("remedy", "goes_back"), [(0, True), (1, False)])
+@pytest.mark.quick
 def test_doctor_sends_one_replica_back_or_keeps_it_and_touches_no_other(swarm, remedy, goes_back):
     cluster = swarm(workers=4)
     cluster.type(f"service create --name db {VOLUME} --replicas 3 --label swarmlab.return-to-data=5s postgres")
@@ -210,6 +212,7 @@ def test_the_data_outlives_tasks_and_services(crowded, lines):
     assert cluster.running("renamed" if "renamed" in lines[1] else "db") == {"w1": 1}
 
 
+@pytest.mark.quick
 def test_a_second_service_with_the_name_of_the_volume_is_not_sent_to_it(crowded):
     cluster = crowded(VOLUME)
     for name, flags in ("other", ""), ("backup", ",readonly"):
@@ -236,6 +239,7 @@ def test_a_replica_runs_on_until_the_named_node_takes_it(crowded):
 @pytest.mark.parametrize(
     "then", ["service update --image better db", "service update --data-node 1=w1 db", "node rm --force w3"]
 )
+@pytest.mark.quick
 def test_a_replica_that_is_sent_to_a_drained_node_runs_on(crowded, flags, then):
     cluster = crowded(flags)
     before = cluster.tasks("db")
@@ -353,6 +357,7 @@ def test_an_update_ends_on_the_node_of_the_data(crowded, flags, update):
     assert cluster.tasks("db")[0].spec.container.image == "better"
 
 
+@pytest.mark.quick
 def test_replicas_that_a_scaling_has_removed_are_no_excuse_for_sharing(swarm):
     cluster = swarm()
     cluster.type(f"service create --name db {VOLUME} --replicas 3 postgres", "service scale db=4", "service scale db=3")
@@ -381,3 +386,19 @@ def test_no_room_is_made_elsewhere_for_a_replica_that_waits_for_its_data(crowded
     before = cluster.tasks("web")
     cluster.pass_time("20m")
     assert cluster.tasks("web") == before
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("mount", "warns"), [("source=rows", True), ("type=bind,source=/srv/rows", False)])
+def test_an_update_warns_only_if_the_replica_would_wait_for_its_drained_node(swarm, mount, warns):
+    cluster = swarm(workers=1)
+    cluster.type(f"service create --name db --mount {mount},target=/data postgres", "node drain w1")
+    assert ("a new task of db.1 waits" in cluster.run("service update --image better db").err) == warns
+
+
+@pytest.mark.quick
+def test_a_new_service_inherits_no_volume_on_a_node_that_it_excludes(swarm):
+    cluster = swarm(workers=2)
+    create = "service create --name {} --mount source=rows,target=/data --constraint node.hostname=={} postgres"
+    cluster.type(create.format("old", "w1"), "service rm old", create.format("new", "w2"))
+    assert cluster.running("new") == {"w2": 1}

@@ -182,6 +182,7 @@ def test_any_other_result_gets_its_line_and_the_wanted_form(hooks, words):
         ({"score": lambda node: node.name == "host-n1"}, "has put all replicas of web on host-n1"),
     ],
 )
+@pytest.mark.quick
 def test_a_note_names_what_was_probably_not_meant(hooks, words):
     place(host := a_host(**hooks), NODES, a_service("web", 3, labels={"team": "red"}))
     [row] = (row for row in host.list_plugins() if row.name == "mine")
@@ -327,6 +328,7 @@ def play(tmp_path, services, **hooks):
 
 
 @pytest.mark.parametrize(("replicas", "why"), [(1, "it has one replica"), (2, "rebalance_every")])
+@pytest.mark.quick
 def test_a_run_names_the_move_that_a_plugin_could_not_propose(replicas, why, tmp_path):
     def rebalance(cluster):
         return [task.move_to(task.targets[0]) for task in cluster.movable_tasks if task.age_seconds > 600]

@@ -57,15 +57,15 @@ async def explain(options: argparse.Namespace) -> None:
         tasks, explanations = printable_texts(tasks), printable_texts(explanations)
         text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in explanations)
         text = with_docker_commands(with_kube_flag(text, options.kube), status)
-        notes = find_update_notes(text, status, services, changes_spec=any(map(_has_suggestions, explanations)))
+        notes = find_update_notes(text, status, services, changes_spec=_has_suggestions(explanations))
         text = "\n\nnote: ".join((text, *notes))
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
 
 
-def _has_suggestions(explanation: object) -> bool:
-    if isinstance(explanation, api.ServiceExplanation):
-        return any(each.suggestions for each in explanation.waiting)
-    return isinstance(explanation, api.Explanation) and bool(explanation.suggestions)
+def _has_suggestions(explanations: Sequence[object]) -> bool:
+    of_tasks = [one.suggestions for one in explanations if isinstance(one, api.Explanation)]
+    services = (one for one in explanations if isinstance(one, api.ServiceExplanation))
+    return any(of_tasks + [tasks.suggestions for one in services for tasks in one.waiting])
 
 
 async def _find_named(

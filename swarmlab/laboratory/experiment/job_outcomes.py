@@ -122,7 +122,7 @@ def class_results(
     lengths = np.where(running > 0, np.searchsorted(_LENGTH_LIMITS, running), -1)
     classes += split("length", lengths, lambda n: f"that run for {_LENGTHS[n]}" if n >= 0 else "")
     classes += split("arrival", arrival[first] < warmup, lambda is_early: "of the warm-up" if is_early else "")
-    classes += split_by_name("service", [kind.name * kind.service for kind in trace.kinds], trace.kind)
+    classes += split_by_name("service", [kind.name if kind.service else "" for kind in trace.kinds], trace.kind)
     for word in ("queue", "priority", "user") if trace.jobs else ():
         classes += split_by_name(word, map(attrgetter(word), trace.jobs), trace.job)
     if any(map(attrgetter("details.account"), trace.jobs)):

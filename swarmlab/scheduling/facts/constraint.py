@@ -201,7 +201,7 @@ def attribute_texts(nodes: Sequence[api.Node], key: str) -> list[str]:
 
 def meets_constraints(spec: api.TaskSpec, node: api.Node) -> bool:
     """Return whether the node meets the constraints of the spec. Invalid ones exclude no node."""
-    if spec.placement is None or not spec.placement.constraints:
+    if spec.placement is None:
         return True
     try:
         return Constraints.parse(spec.placement.constraints).match(node)

@@ -568,3 +568,12 @@ def test_a_lone_command_leaves_the_pods_that_an_earlier_instance_has_held(keeps_
     cluster = PlacerHarness(*nodes(1), held, unbound, pod("new", **GATED), keeps_holds=keeps_holds)
     cluster.settle(90)
     assert (cluster.per_node()[""], cluster.pods["new"]["spec"]["nodeName"]) == (waiting, "n1")
+
+
+@pytest.mark.quick
+def test_a_pod_beyond_its_quota_is_waiting_also_if_some_nodes_are_too_small():
+    quota = {"quota.label": "swarmlab.team", "quota.limits": "a tasks=1"}
+    cluster = PlacerHarness(node("large"), node("small", 0), plugins=["quota"], parameters=quota)
+    cluster.create(*pods("web", 2, labels={"swarmlab.team": "a"}, **BINDING))
+    cluster.settle()
+    assert cluster.condition("web-2")[0] == "Waiting"

@@ -223,6 +223,8 @@ def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -
     core = AttachedHarness(swarm, {"mode": "plan"}).core
     status = api.LabStatus(cluster_id="", strategy="", version=0, attached="unix:///docker.sock")
     advice = find_update_notes("'docker service update shop'", status, list(core.view.services()))
+    assert find_update_notes("shop runs", status, list(core.view.services())) == []
+    assert find_update_notes("shop", status, list(core.view.services()), changes_spec=True) == advice
     for notes in (core.rebalance_plan(api.RebalanceOrder()).notes, advice):
         assert ("restart all tasks: shop" in str(notes)) == (volumes == "www db")
 

@@ -2,12 +2,16 @@
 
 import random
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from swarmlab_strategies.rebalance.measured_load import MeasuredLoad
+from swarmlab_strategies.rebalance.move_reasons import MoveReasons
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
+from swarmlab.api import TaskState
 from swarmlab.laboratory import run_workload
+from swarmlab.testing import SchedulerHarness, a_node, a_task
 
 SINGLE = "swarmlab.rebalance.allow=one-replica"
 PACKING = str(Path(__file__).parents[3] / "examples/plugins/pack_by_usage.py")
@@ -124,3 +128,14 @@ def test_a_node_that_is_down_is_no_part_of_the_measured_balance(run):
         "spread", machines=[*TWO, "c,4,8GiB,"], events=["1m,c,stop"], tasks=["0,6,web,"], usage=["0,web,1,1GiB"]
     )
     assert result.series["imbalance_measured_cpu"][-1] == 0
+
+
+@pytest.mark.parametrize(
+    ("used", "words"),
+    [((3, 1), "uses 75 % of its memory"), ((2, 1), "50 % of its cpu reserved"), ((1, 2), "1 task in all")],
+)
+def test_the_reason_of_a_move_names_the_widest_gap(used, words):
+    task = a_task("t", node="a", cpus=2 if used[0] > 1 else 0, state=TaskState.RUNNING)
+    nodes = SchedulerHarness([a_node("a"), a_node("b"), task]).seen().nodes
+    reasons = MoveReasons(nodes, SimpleNamespace(is_measured=True, used=used, size=(4, 4)), None)
+    assert words in reasons._compare_loads(0, 1, ["cpu"])

@@ -15,6 +15,7 @@ from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.html_report import html_report, sweep_html
 from swarmlab.laboratory.reports.junit import junit_report
 from swarmlab.laboratory.reports.markdown import markdown_of, markdown_of_sweep
+from swarmlab.laboratory.reports.report_text import reader_notes
 from swarmlab.laboratory.reports.sweep_charts import sweep_curves
 
 AIM = "The aim is assumed to be even. Name another."
@@ -112,3 +113,10 @@ def test_a_candidate_without_results_has_no_point():
     first, second = report.comparisons
     [(_, grid)] = sweep_curves([replace(report, comparisons=(replace(first, effects=(), seeds=0), second))])
     assert (list(grid.charts[0].x.ticks), lines_of(grid.charts[0])["new"]) == ([1, 2], [48])
+
+
+def test_early_stopping_is_named_only_if_the_plan_has_it():
+    report = a_report({})
+    for early in (True, False):
+        notes = reader_notes(replace(report, plan=replace(report.plan, seeds=30, early=early), seeds=30))
+        assert ("stopping early" in str(notes)) == early

@@ -124,7 +124,9 @@ def test_failover_waits_neither_for_a_deployment_nor_for_a_larger_failover(label
 @pytest.mark.quick
 def test_failover_keeps_its_priorities_and_its_time_limit():
     high, low = a_service("high", 30, labels={"swarmlab.priority": "9"}), a_service("low")
-    assert sum(counts(SlowPlugin().start([high, low], lost(high, 30), lost(low, 1)).lead(), "low")) == 0
+    lower = a_service("lower")
+    harness = SlowPlugin().start([high, low, lower], lost(high, 30), lost(low, 1), lost(lower, 1)).lead()
+    assert sum(counts(harness, "low", "lower")) == 0
     slow, services = SlowPlugin(), [a_service(f"s{at}") for at in range(30)]
     slow.start(services, *(lost(each, 1) for each in services)).lead()
     assert 400 * api.MILLISECOND < slow.time < 500 * api.MILLISECOND
@@ -137,7 +139,10 @@ def test_a_parallel_update_takes_several_rounds(strategy, needs_solver):
     old = [a_task(f"a{slot}", web, slot=slot, node="n0", state=api.TaskState.RUNNING) for slot in range(1, 21)]
     labels = [api.Annotations(labels={"swarmlab.replaces": task.id}) for task in old]
     new = [a_task(f"b{slot}", web, slot=slot, annotations=own) for slot, own in enumerate(labels, 1)]
-    harness = slow.start(web, old, new, strategy=strategy).lead()
+    harness = slow.start(
+        web, old, new, db := a_service("db", labels={"swarmlab.strategy": "spread"}), lost(db, 1), strategy=strategy
+    )
+    assert sum(counts(harness.lead(), "db")) == 1
     assert 10 < len(harness.pending()) < 20
     harness.pass_time(api.MINUTE)
     assert not harness.pending()
@@ -158,3 +163,11 @@ def test_an_update_that_finds_no_node_does_not_start_the_time_limit():
     new = a_task("b", stuck, annotations=api.Annotations(labels={"swarmlab.replaces": "a"}))
     slow.now = count(0, api.SECOND).__next__
     assert slow.start([stuck, old, new, a_task("c")]).lead().task("c").node_id
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("real_time", "replicas"), [(True, 2), (False, 12)])
+def test_a_short_round_or_a_simulated_one_needs_no_rest(real_time, replicas):
+    harness = SlowPlugin().start(web := a_service("web"), tasks_of(web, replicas))
+    harness.host.real_time = real_time
+    assert (harness.lead().pending(), harness.timers) == ({}, {})

@@ -136,6 +136,7 @@ def test_the_note_offers_the_common_folder_with_its_risk(source, folder):
 
 
 @pytest.mark.parametrize("end", ["answer", "loss"])
+@pytest.mark.quick
 def test_the_alert_ends_with_its_cause(end):
     cluster = start()
     rebalancer = cluster.manager._rebalancer
@@ -298,3 +299,18 @@ def test_a_drained_node_does_not_change_how_unequal_nodes_are_filled():
     for cluster in (nodes, [*nodes, drained]):
         found = place(a_host("rebalance"), cluster, *services).on()
         assert [found[node.id] for node in nodes] == [2, 4, 16]
+
+
+@pytest.mark.quick
+def test_services_with_local_data_share_one_reason():
+    cluster = start(singles=0, sizes=(8,))
+    for name in "ab":
+        cluster.deploy(name, replicas=2)
+        mount(cluster, name, f"/{name}")
+    cluster.wait(1)
+    cluster.join("late")
+    cluster.wait(2)
+    [note] = cluster.manager.explain_standstill()
+    assert note.format("--set").startswith(
+        "late stays empty: a, b (each has data on its node; --set rebalancer.shared="
+    )

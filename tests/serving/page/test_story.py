@@ -23,6 +23,7 @@ def browser():
         yield started
 
 
+@pytest.mark.quick
 def test_sentences(story):
     """Both strategies say the same until the node is back."""
     assert [beat.say for beat in story.beats] == [

@@ -179,7 +179,9 @@ def _leave_out_unstarted(table: TextTable) -> None:
     started = [has_started(*row) for row in zip(*map(table.texts, columns), strict=True)]
     if table.settings.keeps_cancelled and "start" in table:
         # `read_tasks` sorts them into cancelled and waiting ones.
-        table.add_column("start", [cell * has for cell, has in zip(table.texts("start"), started, strict=True)])
+        table.add_column(
+            "start", [cell if has else "" for cell, has in zip(table.texts("start"), started, strict=True)]
+        )
     else:
         table.leave_out([not has for has in started], NOT_STARTED)
 

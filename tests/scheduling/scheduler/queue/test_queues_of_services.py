@@ -7,6 +7,7 @@ from scheduling.scheduler.queue.job_cluster import JobCluster
 
 from swarmlab import api
 from swarmlab.plugin import Plan, Strategy
+from swarmlab.scheduling.facts.pending_causes import find_queue_place
 from swarmlab.scheduling.scheduler.queue.turn_draft import JOB_BUDGET
 
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, delay=api.seconds(5), max_attempts=1)
@@ -47,6 +48,7 @@ def test_each_job_says_where_it_stands():
     reasons = [task.status.err for task in cluster.tasks("many")]
     assert reasons[0] == "third in the queue; no suitable node (insufficient resources on 2 nodes)"
     assert (reasons[17][:17], set(reasons[18:])) == ("20th in the queue", {"in the queue, after 20 or more"})
+    assert [find_queue_place(task) for task in cluster.tasks("many")] == [*range(3, 21), *[21] * 7]
     assert cluster.sim.manager._scheduler.count_pending() == {"turn": 31}
     found = cluster.explain(cluster.tasks("long")[0])
     assert (found.verdict, found.summary) == ("throttled", cluster.reason("long"))

@@ -8,28 +8,13 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
-from swarmlab.plugin import DeferredGroups, Host, Strategy
-from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO, REPLACES, REPLACES_ORDER, STOP_FIRST
+from swarmlab.plugin import Host
+from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
+from tests.scheduling.scheduler.round_builders import DRAIN, DRAINED, HIGH, Patient, nodes_of, replaced, with_plugins
 
 pytestmark = pytest.mark.quick
-
-RUNNING, READY, DRAIN = api.TaskState.RUNNING, api.TaskState.READY, api.Availability.DRAIN
-HIGH = {"swarmlab.priority": "10"}
-DRAINED = a_node("old", cpus=32, availability=DRAIN)
-
-
-def replaced(service, node="old", slot=1, before=None):
-    """Return a running task, and its stop-first successor, which has the name SERVICE.SLOT."""
-    name = f"{service.id}.{slot}"
-    old = a_task(f"0-{name}", before or service, node=node, slot=slot, state=RUNNING)
-    labels = api.Annotations(labels={REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})
-    return [old, a_task(name, service, slot=slot, desired=READY, annotations=labels)]
-
-
-def nodes_of(harness, *services):
-    return [harness.task(f"{name}.1").node_id for name in services]
 
 
 @pytest.mark.parametrize("availability", list(api.Availability))
@@ -66,19 +51,6 @@ def test_tasks_of_two_drained_nodes_keep_their_places_in_a_rule_by_zone():
         nodes, [a, b], replaced(a, "w1"), replaced(b, "e1"), host=Host.load("spread", ["affinity"])
     )
     assert nodes_of(harness, "a", "b") == ["w2", "e2"]
-
-
-class Patient(Strategy):
-    """Plans each batch for a second. Another batch cancels that."""
-
-    name = "patient"
-    batch, since = (), 0
-
-    def plan_in_background(self, groups, view):
-        batch = tuple(group.id for group in groups)
-        if batch != self.batch:
-            self.batch, self.since = batch, view.now
-        return DeferredGroups(batch, api.seconds(0.1)) if view.now - self.since < api.SECOND else None
 
 
 def test_a_drain_an_update_and_new_tasks_wait_for_one_search():
@@ -131,10 +103,6 @@ def test_a_stop_first_pair_reserves_the_larger_amount(resource, before, after, p
     assert (nodes_of(harness, "web"), harness.on("other")) == (["n1"], {"n1": 2})
     view = harness.seen()
     assert view.without_tasks([old.id]).capacity(view.group_of(other.id, 3)).tolist() == [2 - after]
-
-
-def with_plugins(*objects, strategy="spread"):
-    return SchedulerHarness(*objects, host=Host.load(strategy, ["affinity", "gang"], strict=True))
 
 
 def stuck(**labels):
@@ -214,3 +182,33 @@ def test_a_move_waits_for_the_search_of_a_drain_also_in_a_replay():
     assert shadow.decide(rounds[0], None).placed == {}
     harness.pass_time(api.seconds(1.05))
     assert nodes_of(harness, "web", "other") == ["n1", ""]
+
+
+def test_a_batch_is_searched_if_any_of_its_tasks_has_room():
+    harness = SchedulerHarness([a_node("n1"), a_task("a"), a_task("b", cpus=9)], host=Host(Patient()), hurried=True)
+    assert harness.pending() == {"a": "", "b": ""}
+
+
+@pytest.mark.parametrize(("cpus", "is_busy"), [(1, True), (9, False)])
+def test_only_several_tasks_with_room_need_the_background_search(cpus, is_busy, needs_solver):
+    services = [a_service("a", cpus=2), a_service("b", cpus=cpus)]
+    harness = SchedulerHarness(
+        [a_node("n1"), a_node("n2", cpus=6)], services, host=Host.load("optimal-moves"), hurried=True
+    )
+    view = harness.seen()
+    plan = harness.host.strategy.place([view.group_of(each.id) for each in services], view)
+    assert ("busy" in plan.proof.why) == is_busy
+
+
+def test_a_new_task_goes_between_drained_ones_of_a_higher_and_a_lower_priority():
+    a, b, c = (
+        a_service(name, cpus=2, labels={"swarmlab.priority": own}) for name, own in zip("abc", "159", strict=True)
+    )
+    harness = SchedulerHarness([DRAINED, a_node("n1"), a, b, c, a_task("b.1", b)], replaced(a), replaced(c))
+    assert nodes_of(harness, "a", "b", "c") == ["", "n1", "n1"]
+
+
+def test_partners_leave_a_drained_node_together():
+    web, db = a_service("a", cpus=3, labels={"swarmlab.affinity.x": "service==db"}), a_service("db", cpus=3)
+    harness = with_plugins([DRAINED, a_node("n1"), a_node("n2", cpus=6), web, db], replaced(web), replaced(db))
+    assert nodes_of(harness, "a", "db") == ["n2", "n2"]
