@@ -406,8 +406,11 @@ def _is_misplaced(task: api.Task, node: api.Node, before: api.Node | None, view:
         return False
     if before is None or service.spec.replicated is None or task.spec.placement == service.spec.task.placement:
         return True
-    # The previous constraints may have replaced those of the task without a restart.
-    if not any(meets_constraints(spec, node) for spec in (task.spec, (service.previous_spec or service.spec).task)):
+    # A node is not checked while it is paused, and a new leader does not see how it has changed meanwhile.
+    earlier = task.spec, (service.previous_spec or service.spec).task
+    if before.spec.availability is not api.Availability.ACTIVE and not any(
+        meets_constraints(one, node) for one in earlier
+    ):
         return True
     specs = task.spec, service.spec.task
     return any(meets_constraints(spec, before) and not meets_constraints(spec, node) for spec in specs)

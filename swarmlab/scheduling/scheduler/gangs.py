@@ -24,6 +24,8 @@ class GangPlan(NamedTuple):
     parts: tuple[StrategyPlan, ...]
     #: {group: why its gang or job waits}
     waiting: Mapping[str, api.Shortage]
+    #: Lower priorities are left to the next round, which first retries a task that a filter has rejected.
+    is_cut: bool = False
 
 
 def plan_with_gangs(
@@ -34,7 +36,8 @@ def plan_with_gangs(
     Strategies get all of them at first, also those without room, so that they can let later ones wait. If one is placed
     in part, they plan again without it, and without all that are larger than the free room. Others that were placed in
     part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist. Only a
-    plan without gangs, jobs and groups that must be together ends at the `pause`.
+    plan without gangs, jobs and groups that must be together ends at the `pause`. So with a pause, gangs without
+    room are left out at once.
     """
     #: {("job" or "gang", name): its groups}
     units: dict[tuple[str, str], list[Group]] = {}
@@ -48,7 +51,7 @@ def plan_with_gangs(
     units |= {(GANG, name): groups for name, groups in gangs.items()}
     groups = view.order_tied(requested)
     if not units:
-        return GangPlan(_plan_singles(groups, view, host, pause), {})
+        return _plan_singles(groups, view, host, pause)
     waiting, attempts = dict[str, api.Shortage](), Counter[str]()
     dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
     for name, own in gangs.items() if pause else ():  # A gang without room must not lift the time limit.
@@ -59,40 +62,40 @@ def plan_with_gangs(
         for (kind, name), why in dropped.items():
             waiting |= {group.id: api.Shortage(GANG, f"{kind} {name}: {why}", 0) for group in units.pop((kind, name))}
         groups = [group for group in groups if group.id not in waiting]
-        parts = host.plan_groups(groups, view) if units else _plan_singles(groups, view, host, pause)
+        parts, _, is_cut = (
+            GangPlan(host.plan_groups(groups, view), {}) if units else _plan_singles(groups, view, host, pause)
+        )
         placed = _count_placed(parts)
         if behind := _find_dependent(gangs.values(), placed, attempts) - waiting.keys():
             groups, dropped = sorted(groups, key=lambda group: group.id in behind), {}
         elif not (dropped := _find_unfitting(units, parts, view)):
-            return GangPlan((*parts, *_empty_plans(requested, waiting, host)), waiting)
+            return GangPlan((*parts, *_empty_plans(requested, waiting, host)), waiting, is_cut)
 
 
-def _plan_singles(
-    groups: Sequence[Group], view: SchedulerView, host: Host, pause: RoundPause | None
-) -> tuple[StrategyPlan, ...]:
+def _plan_singles(groups: Sequence[Group], view: SchedulerView, host: Host, pause: RoundPause | None) -> GangPlan:
     """Return the plans for groups without a gang or a job."""
     host.pause = None if view.has_followers else pause
     try:
         parts = host.plan_groups(groups, view)
     finally:
         host.pause = None
-    return _until_retry(parts, view, pause.stopped if pause else ()) if host.hooks.filters else parts
+    return _until_retry(parts, view, pause.stopped if pause else ()) if host.hooks.filters else GangPlan(parts, {})
 
 
-def _until_retry(
-    parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]
-) -> tuple[StrategyPlan, ...]:
-    """End the plans before a lower priority, if a filter accepts a rejected task by then. The next round goes on."""
+def _until_retry(parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]) -> GangPlan:
+    """End the plans before a lower priority, if a filter accepts a rejected task by then."""
     groups, placed = {group.id: group for part in parts for group in part.groups}, _count_placed(parts)
     short = [group for group in groups.values() if placed[group.id] < group.count and group.id not in paused]
-    placements = tuple(each for part in parts for each in part.plan.placements if each.total)
+    placements, start = tuple(each for part in parts for each in part.plan.placements if each.total), 0
     for end, (last, following) in enumerate(pairwise(groups[each.group].priority for each in placements), 1):
-        if following < last and (higher := [group for group in short if group.priority > following]):
-            after, kept = view.after(Plan(placements[:end])), set(placements[:end])
-            if any(after.capacity(group).any() for group in higher):
-                plans = (Plan(tuple(each for each in part.plan.placements if each in kept)) for part in parts)
-                return tuple(part._replace(plan=plan) for part, plan in zip(parts, plans, strict=True))
-    return parts
+        if following < last:
+            view, start = view.after(Plan(placements[start:end])), end
+            short = [group for group in short if resource_capacity(group, view.table).any()]
+            if any(view.capacity(group).any() for group in short if group.priority > following):
+                kept = set(placements[:end])
+                cut = (part._replace(plan=Plan((*filter(kept.__contains__, part.plan.placements),))) for part in parts)
+                return GangPlan(tuple(cut), {}, is_cut=True)
+    return GangPlan(parts, {})
 
 
 def _describe_room(room: int, tasks: int) -> str:

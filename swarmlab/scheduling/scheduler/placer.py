@@ -46,13 +46,13 @@ class StepPlacer:
         self.pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
         self._put_off = {name: int(count or 0) for name, _, count in (each.partition(_AFTER) for each in put_off)}
-        self._searching, self._awaits_search = set[Strategy](), False
+        self._searching, self._holds_later_steps = set[Strategy](), False
 
     def admit(self, step: RoundStep) -> bool:
-        """Return whether this round decides the step. It waits for an earlier one's search, and for the time limit."""
+        """Return whether this round decides the step. It waits for an earlier one's search or retry."""
         if not step.batches:
             return True
-        first, waits = step.batches[0], self._awaits_search
+        first, waits = step.batches[0], self._holds_later_steps
         if self.pause is not None and step.stage is Stage.IN_PLACE:
             waits |= self.pause.stops(first.to_group(self._snapshot))
         if waits:
@@ -139,15 +139,16 @@ class StepPlacer:
             strategy = host.registry.select(group).strategy
             return host.caller.run_untimed(lambda: record_placement(view, group, placement, host, strategy))
 
-        pause = None if stage is Stage.SMALLER_RIVALS else self.pause  # The global service would take their nodes.
+        pause = None if stage in (Stage.VACATED, Stage.SMALLER_RIVALS) else self.pause  # Others would take their nodes.
         if pause is not None:
             ends = ((name, task) for name, batch in left.items() for task in (batch.tasks[0], batch.tasks[-1]))
             pause.failover.update(
                 name for name, task in ends if stage is not Stage.IN_PLACE and self._is_failover(task)
             )
         with changes.view.observing(note):
-            parts, held = plan_with_gangs(requested, changes.view, host, pause)
+            parts, held, is_cut = plan_with_gangs(requested, changes.view, host, pause)
             changes.assign_plans(parts, groups, left, recorded)
+        self._holds_later_steps |= is_cut
         if pause is not None and stage is Stage.IN_PLACE and not left[requested[0].id].tasks:
             pause.on_placement()
         for name in sorted(pause.stopped.intersection(groups)) if pause else ():
@@ -168,5 +169,5 @@ class StepPlacer:
             self.deferred += later.groups
             self.delays.append(later.after)
             groups = [group for group in groups if group.id not in waiting]
-            self._awaits_search = not groups
+            self._holds_later_steps |= not groups
         return groups

@@ -25,10 +25,11 @@ RETURN_GROUP = f"{DATA}:"
 
 
 class Stage(IntEnum):
-    """The kinds of steps, in their order. Those of `EVICTED` and `IN_PLACE` alternate by priority."""
+    """The kinds of steps, in their order. One of `IN_PLACE` goes earlier if it outranks all evicted tasks."""
 
     DATA = auto()  # A replica returns to its local data.
     GLOBAL = auto()  # Tasks that have their node already.
+    VACATED = auto()  # A successor whose predecessor has stopped for it, so that nothing holds its place.
     EVICTED = auto()  # Successors that need another node, or new tasks with a higher priority.
     IN_PLACE = auto()  # One successor that may take the place of its predecessor.
     JOINT = auto()  # Replicas that return to their data only with their gang or their partners.
@@ -188,24 +189,31 @@ class StepQueue:
         return [(number, batch.to_part(tasks)) for (number, _), (batch, tasks) in parts.items()]
 
     def _order_successors(self, in_place: list[TaskBatch], evicted: list[tuple[int, TaskBatch]]) -> Iterator[RoundStep]:
-        """Yield their steps by priority, among those of new tasks that outrank an evicted one."""
-        gangs: dict[str, int] = {}
-        for batch in (*self._rest, *(batch for _, batch in evicted)) if evicted else ():
-            if gang := self._find_gang(batch):
-                gangs[gang] = min(self._rank(batch), gangs.get(gang, self._rank(batch)))
+        first, later = min((self._rank(batch) for _, batch in evicted), default=inf), []
+        for one in sorted(in_place, key=lambda one: (one.names[0] in self._predecessors, self._rank(one))):
+            if one.names[0] not in self._predecessors:
+                yield RoundStep(Stage.VACATED, [one])
+            elif self._rank(one) < first:
+                yield RoundStep(Stage.IN_PLACE, [one])
+            else:
+                later.append(RoundStep(Stage.IN_PLACE, [one]))
+        if evicted:
+            yield from self._order_evicted(evicted)
+        yield from later
 
-        def rank(batch: TaskBatch) -> float:
-            return gangs.get(self._find_gang(batch), self._rank(batch))
-
-        entries = [(rank(batch), number, Stage.EVICTED, batch) for number, batch in evicted]
-        if entries:
-            last, number = max(entry[0] for entry in entries), len(evicted) + len(in_place)
-            entries += [(rank(new), number, Stage.EVICTED, new) for new in self._take(lambda one: rank(one) < last)]
-        for number, one in enumerate(in_place, len(evicted)):
-            # Once its predecessor has stopped, nothing else holds its place.
-            entries.append((rank(one) if one.names[0] in self._predecessors else -inf, number, Stage.IN_PLACE, one))
-        for (_, stage), own in groupby(sorted(entries, key=itemgetter(0, 1)), key=itemgetter(1, 2)):
-            yield RoundStep(stage, [batch for *_, batch in own])
+    def _order_evicted(self, evicted: list[tuple[int, TaskBatch]]) -> Iterator[RoundStep]:
+        """Yield their steps by priority, among those of new tasks that outrank one. A gang has its lowest priority."""
+        numbers = {gang: number for number, batch in evicted if (gang := self._find_gang(batch))}
+        members = self._take(lambda batch: self._find_gang(batch) in numbers)
+        entries = [*evicted, *((numbers[self._find_gang(batch)], batch) for batch in members)]
+        batches = sorted((*self._rest, *(batch for _, batch in entries)), key=self._rank)
+        gangs = {gang: self._rank(batch) for batch in batches if (gang := self._find_gang(batch))}
+        ranks = {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
+        last = max(ranks[batch.id] for _, batch in evicted)
+        entries += [(len(evicted), new) for new in self._take(lambda batch: ranks[batch.id] < last)]
+        entries.sort(key=lambda entry: (ranks[entry[1].id], entry[0]))
+        for _, own in groupby(entries, key=itemgetter(0)):
+            yield RoundStep(Stage.EVICTED, [batch for _, batch in own])
 
 
 def _to_confirmation(stage: Stage, batch: TaskBatch) -> RoundStep:

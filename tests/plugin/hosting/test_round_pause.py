@@ -171,3 +171,11 @@ def test_a_short_round_or_a_simulated_one_needs_no_rest(real_time, replicas):
     harness = SlowPlugin().start(web := a_service("web"), tasks_of(web, replicas))
     harness.host.real_time = real_time
     assert (harness.lead().pending(), harness.timers) == ({}, {})
+
+
+@pytest.mark.quick
+def test_successors_whose_predecessors_have_stopped_are_not_paused():
+    web, old = a_service("web", 12, version=2), lost(a_service("web"), 12)[:12]
+    labels = [api.Annotations(labels={"swarmlab.replaces": task.id}) for task in old]
+    new = [a_task(f"z{slot}", web, slot=slot, annotations=own) for slot, own in enumerate(labels, 1)]
+    assert not SlowPlugin().start(web, old, new).lead().pending()

@@ -286,9 +286,11 @@ def test_a_harmless_change_of_a_node_is_ignored() -> None:
     assert part.step(Committed(moved.snapshot, moved.changes), START) == []
 
 
-def test_a_new_leader_keeps_only_tasks_that_meet_their_own_or_the_previous_constraints() -> None:
+def test_a_node_that_was_paused_keeps_only_tasks_that_meet_their_own_or_the_previous_constraints() -> None:
     node, wrong = a_machine(4), a_spec(constraints=("node.labels.zone == c",))
     tasks = a_task("t1"), *(a_task(f"t{zone}", constraints=(f"node.labels.zone == {zone}",)) for zone in "bc")
     for previous, wanted in ((wrong, ["tb", "tc"]), (None, ["tb", "tc"]), (a_spec(), ["tc"])):
         view = a_view(node, Service(id=ServiceId("web"), spec=wrong, previous_spec=previous), *tasks)
-        assert [task.id for task, _ in find_violating_tasks(node, view, node)] == wanted
+        paused = replace(node, spec=replace(node.spec, availability=Availability.PAUSE))
+        assert [task.id for task, _ in find_violating_tasks(node, view, paused)] == wanted
+        assert [task.id for task, _ in find_violating_tasks(node, view, node)] == ["tc"]

@@ -12,6 +12,7 @@ from swarmlab.plugin import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
+from tests.plugin.hook_builders import a_host
 from tests.scheduling.scheduler.round_builders import DRAIN, DRAINED, HIGH, Patient, nodes_of, replaced, with_plugins
 
 pytestmark = pytest.mark.quick
@@ -135,8 +136,8 @@ def test_a_task_that_a_stuck_update_keeps_counts_for_its_leaving_neighbor(sign, 
     assert nodes_of(with_plugins(nodes, stuck(), web, replaced(web, "n1")), "web") == [wanted]
 
 
-@pytest.mark.parametrize("priority", ["-3", "5"])
-def test_a_gang_is_planned_whole_at_its_highest_priority(priority):
+@pytest.mark.parametrize(("priority", "wanted"), [("-3", ["", "", "n1"]), ("8", ["n1", "n1", ""])])
+def test_a_gang_is_planned_whole_at_its_lowest_priority(priority, wanted):
     gang = [
         a_service(name, cpus=2, labels={"swarmlab.gang": "g", "swarmlab.priority": own})
         for name, own in (("a", priority), ("b", "9"))
@@ -145,7 +146,7 @@ def test_a_gang_is_planned_whole_at_its_highest_priority(priority):
     harness = with_plugins(
         [a_node("n1"), DRAINED, web], stuck(), gang, replaced(web), [a_task(f"{each.id}.1", each) for each in gang]
     )
-    assert nodes_of(harness, "a", "b", "web") == ["n1", "n1", ""]
+    assert nodes_of(harness, "a", "b", "web") == wanted
 
 
 @pytest.mark.parametrize(("labels", "wanted"), [(HIGH, ["n1", ""]), ({}, ["", "n1"])])
@@ -212,3 +213,23 @@ def test_partners_leave_a_drained_node_together():
     web, db = a_service("a", cpus=3, labels={"swarmlab.affinity.x": "service==db"}), a_service("db", cpus=3)
     harness = with_plugins([DRAINED, a_node("n1"), a_node("n2", cpus=6), web, db], replaced(web), replaced(db))
     assert nodes_of(harness, "a", "db") == ["n2", "n2"]
+
+
+def test_a_drained_member_and_a_pending_one_start_as_a_gang():
+    a, b = (a_service(name, labels={"swarmlab.gang": "g"}) for name in "ab")
+    assert not with_plugins([DRAINED, a_node("n1"), a, b, a_task("b.1", b)], replaced(a)).pending()
+
+
+def test_an_update_does_not_go_before_a_drain_that_has_a_task_of_its_priority():
+    a, b, c = a_service("a", cpus=3, labels=HIGH), a_service("b", cpus=3, labels=HIGH), a_service("c")
+    pairs = replaced(a, "n1", before=a_service("a")), replaced(b), replaced(c)
+    assert nodes_of(SchedulerHarness([DRAINED, a_node("n1"), a, b, c], *pairs), "a", "b", "c") == ["", "n1", "n1"]
+
+
+def test_new_tasks_wait_for_the_retry_of_a_drained_one():
+    drained = [a_service("app", cpus=1, labels=HIGH), a_service("db", cpus=1, labels=HIGH), a_service("low", cpus=2)]
+    host = a_host(filter=lambda task, node: task.service != "app" or node.count("db") > 0)
+    harness = SchedulerHarness(
+        [DRAINED, a_node("n1"), a_task("new", cpus=3)], drained, *map(replaced, drained), host=host
+    )
+    assert [*harness.pending()] == ["new"]
