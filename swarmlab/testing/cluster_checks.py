@@ -171,7 +171,7 @@ def _plan_is_apply(subject: StrategyUnderTest, case: AnyCase) -> str:
     has_data = any(find_lasting_data(batch.tasks[0].spec) for batch in pending.unassigned)
     if pending.preassigned or pending.successors or has_data:
         return ""  # A round gives these tasks their nodes before the plan, which so has another cluster.
-    parts, _ = plan_with_gangs(sorted(groups, key=lambda group: -group.priority), view, host)
+    parts, _, _ = plan_with_gangs(sorted(groups, key=lambda group: -group.priority), view, host)
     expected, planned = view, Counter[tuple[str, str]]()
     for part in parts:
         expected = expected.after(part.plan)
