@@ -22,6 +22,9 @@ def _within(package: str, moved: dict[str, str]) -> dict[str, str]:
 MOVED = _within(
     "swarmlab",
     {
+        # The paths of release 0.7.
+        **_within("scheduling.scheduler", {"data_returns": "refusals", "group_placer": "placer"}),
+        **_within("scheduling.scheduler", {"predecessors": "claims", "replica_placer": "steps"}),
         # The paths of release 0.5.
         **_into("formats", "", "docker_json kubernetes"),
         **_into("formats", "cli", "compose"),

@@ -127,7 +127,7 @@ def test_a_cluster_of_one_process_starts_from_its_directory(release, tmp_path):
 
 @one_local_cluster
 def test_the_outputs_of_a_cluster_keep_their_fields(tmp_path):
-    newest = RELEASES[-1]
+    newest = RELEASES[6]  # The last one whose cluster gives a plan with `kept`.
     with run_alone(newest, tmp_path) as socket:
         wait_for_tasks(socket, newest.alone)
         for name, words in (
