@@ -127,7 +127,7 @@ def test_a_cluster_of_one_process_starts_from_its_directory(release, tmp_path):
 
 @one_local_cluster
 def test_the_outputs_of_a_cluster_keep_their_fields(tmp_path):
-    newest = RELEASES[6]  # The last one whose cluster gives a plan with `kept`.
+    newest = RELEASES[-1]
     with run_alone(newest, tmp_path) as socket:
         wait_for_tasks(socket, newest.alone)
         for name, words in (
@@ -141,7 +141,11 @@ def test_the_outputs_of_a_cluster_keep_their_fields(tmp_path):
         stored, paused = newest.read_json("expect/alone-rebalance.json"), read(socket, "rebalance", "status")
         assert [plan["at"] for plan in paused["plans"]] == [plan["at"] for plan in stored["plans"]]
         assert run_command(["strategy", "set", "rebalance"], socket).code == 0
-        wait_until_none(lambda: find_lost_fields("rebalance-plan.json", read(socket, "rebalance", "plan")))
+
+        def read_plans():  # That of the global service has `kept`.
+            return [read(socket, "rebalance", "plan"), read(socket, "rebalance", "plan", "--service=agent")]
+
+        wait_until_none(lambda: find_lost_fields("rebalance-plan.json", read_plans()))
         # The results of single moves are not stored, so the status needs a new plan.
         assert run_command(["rebalance", "resume"], socket).code == 0
         run_command(["rebalance", "apply"], socket)  # An automatic plan may come first.
