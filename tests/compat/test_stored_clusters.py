@@ -26,6 +26,8 @@ BEGUN = datetime.now(UTC)
 PREPARED = ("ready", "starting", "running")
 RUNNING = ("running",)
 KINDS = ("service", "secret", "config", "network", "node")
+#: Only a plan that cannot help a service has these fields.
+KEPT = {"kept.service", "kept.reason"}
 POLICY_FLAGS = ("--strategy=rebalance", "--set=price=0.1", "--plugin=plugins/not_on_n3.py")
 
 
@@ -141,15 +143,20 @@ def test_the_outputs_of_a_cluster_keep_their_fields(tmp_path):
         stored, paused = newest.read_json("expect/alone-rebalance.json"), read(socket, "rebalance", "status")
         assert [plan["at"] for plan in paused["plans"]] == [plan["at"] for plan in stored["plans"]]
         assert run_command(["strategy", "set", "rebalance"], socket).code == 0
-
-        def read_plans():  # That of the global service has `kept`.
-            return [read(socket, "rebalance", "plan"), read(socket, "rebalance", "plan", "--service=agent")]
-
-        wait_until_none(lambda: find_lost_fields("rebalance-plan.json", read_plans()))
-        # The results of single moves are not stored, so the status needs a new plan.
+        wait_until_none(lambda: find_lost_fields("rebalance-plan.json", read(socket, "rebalance", "plan")) - KEPT)
+        # The results of single moves are not stored, so the status needs a new plan that a pause stops.
         assert run_command(["rebalance", "resume"], socket).code == 0
         run_command(["rebalance", "apply"], socket)  # An automatic plan may come first.
+        wait_until(lambda: read(socket, "rebalance", "status")["under_way"], lambda: "no plan runs", pause=0.1)
+        assert run_command(["rebalance", "pause"], socket).code == 0
         wait_until_none(lambda: list_fields(stored) - list_fields([paused, read(socket, "rebalance", "status")]))
+        rule = "node.hostname==w1"
+        for command in (
+            f"service create --wait --name=db --replicas=3 --mount=src=rows,dst=/d --constraint={rule} any sleep 999",
+            f"service update --constraint-rm={rule} db",
+        ):
+            assert run_command(command.split(), socket).code == 0
+        wait_until_none(lambda: KEPT - list_fields(read(socket, "rebalance", "plan")))
 
 
 @one_swarm
