@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from swarmlab.api.certificates import CAConfig
 from swarmlab.api.containers import ContainerSpec, DNSConfig, PullOptions
 from swarmlab.api.enums import FailureAction, RestartCondition, UpdateOrder
-from swarmlab.api.objects import Cluster
+from swarmlab.api.objects import Cluster, Task
 from swarmlab.api.policies import DispatcherConfig, OrchestrationConfig, RaftConfig, RestartPolicy, UpdateConfig
 from swarmlab.api.resources import Placement, ResourceRequirements
 from swarmlab.api.specs import ClusterSpec, EndpointSpec, ServiceSpec, TaskSpec
@@ -41,6 +41,14 @@ CLUSTER = ClusterSpec(
     dispatcher=DispatcherConfig(HEARTBEAT_PERIOD),
     ca_config=CAConfig(node_cert_expiry=NODE_CERT_EXPIRY),
 )
+
+
+def may_finish(task: Task) -> bool:
+    """Return whether exit code 0 is the task's success: it is a job, or is not restarted then and serves no port."""
+    if task.job_iteration is not None:
+        return True
+    is_server = task.endpoint is not None and task.endpoint.spec is not None and task.endpoint.spec.ports
+    return restart_policy(task.spec).condition is not RestartCondition.ANY and not is_server
 
 
 def restart_policy(spec: TaskSpec) -> RestartPolicy:

@@ -124,6 +124,8 @@ class NodeDescription(Value, frozen=True, kw_only=True):
     csi_info: tuple[NodeCSIInfo, ...] = ()
     #: None: a stock Engine, or an earlier version.
     network: NodeNetwork | None = None
+    #: The ids under which the machine has been in this cluster before, with the same state directory and Engine.
+    earlier_ids: tuple[NodeId, ...] = ()
 
 
 class NodeStatus(Value, frozen=True):
@@ -203,10 +205,14 @@ class ContainerStatus(Value, frozen=True):
 
 
 class PendingCause(Value, frozen=True):
-    """Why a task is pending, for programs. `swarmlab.scheduling.facts.pending_causes` lists the codes."""
+    """Why a task has not started, for programs. `swarmlab.scheduling.facts.pending_causes` lists the codes."""
 
     code: str = ""
     values: tuple[str, ...] = ()
+
+
+#: The runtime has refused to start the task, so its program never ran.
+START_REFUSED = PendingCause("start-refused")
 
 
 class TaskStatus(Value, frozen=True, kw_only=True):
@@ -227,5 +233,5 @@ class TaskStatus(Value, frozen=True, kw_only=True):
     applied_by: str = ""
     #: Time of that, by the manager's clock.
     applied_at: Instant | None = None
-    #: Set with the `err` of a pending task.
+    #: Set with the `err` of a pending task, and of one whose start was refused.
     cause: PendingCause | None = None

@@ -70,6 +70,7 @@ def inspect_arguments(parser: Parser) -> None:
 def rm_arguments(parser: Parser) -> None:
     if _kind(parser) == "node":
         parser.switch("-f, --force", "remove nodes even if they are ready")
+        parser.switch("-y, --yes", "on a terminal, do not ask before a volume is abandoned")
     add_change(parser)
 
 

@@ -84,11 +84,12 @@ async def rm(options: argparse.Namespace) -> None:
     force = {"force": bool(options.force)} if kind == "node" else {}
     async with connect(options) as client:
         found = await find_named(client, options)
-        for one in found:
-            if kind == "node" and (options.force or one.status.state is not api.NodeState.READY):
-                from swarmlab.cli.service.local_data import warn_of_removal
+        if kind == "node":
+            from swarmlab.cli.service.local_data import confirm_removal
 
-                await warn_of_removal(client, one)
+            removable = [one for one in found if options.force or one.status.state is not api.NodeState.READY]
+            await confirm_removal(client, removable, asks=not options.yes)
+        for one in found:
             await getattr(client, f"remove_{kind}")(one.id, **force)
             print_line(api.name_of(one) or one.id)
         if kind == "service":

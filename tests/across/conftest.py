@@ -17,3 +17,18 @@ def swarm() -> Iterator[Callable[..., SimulatedSwarm]]:
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, folder)
         yield lambda *args, **more: stack.enter_context(SimulatedSwarm(folder / "run" / "s.sock", *args, **more))
+
+
+@pytest.fixture
+def crowded(swarm):
+    """Start `db` with these flags on w1, which has more tasks than the others."""
+
+    def start(flags, *first):
+        cluster = swarm("--strategy rebalance")
+        cluster.type(*first, "node update --availability pause w2", "node update --availability pause w3")
+        cluster.type("service create --name app --replicas 3 --constraint node.hostname==w1 nginx")
+        cluster.type(f"service create --name db {flags} postgres")
+        cluster.type("node update --availability active w2", "node update --availability active w3")
+        return cluster
+
+    return start

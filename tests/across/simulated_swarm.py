@@ -84,14 +84,18 @@ class SimulatedSwarm:
         self._thread.join(PATIENCE_SECONDS)
         self._loop.close()
 
-    def add_worker(self, name: str, generic: str = "", **engine: str) -> None:
+    def add_worker(self, name: str, generic: str = "", earlier_ids: tuple[str, ...] = (), **engine: str) -> None:
         """Let another machine join. `engine` are labels of its engine."""
         resources = api.Resources(4 * CPU, 4096 * MIB, api.parse_generic_resources(generic) if generic else ())
         about = api.EngineDescription(
             engine_version="sim", labels=engine, plugins=tuple(api.PluginDescription(*one) for one in PLUGINS)
         )
         description = api.NodeDescription(
-            hostname=name, resources=resources, engine=about, platform=api.Platform("x86_64", "linux")
+            hostname=name,
+            resources=resources,
+            engine=about,
+            platform=api.Platform("x86_64", "linux"),
+            earlier_ids=earlier_ids,
         )
         worker = self.cluster.add_worker(name, description)
         self.cluster.kill_worker(name)

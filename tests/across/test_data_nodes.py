@@ -11,21 +11,6 @@ from swarmlab.scheduling.moves import PROMISE_EXTENSION
 VOLUME = "--mount type=volume,source=rows,target=/data"
 
 
-@pytest.fixture
-def crowded(swarm):
-    """Start `db` with these flags on w1, which has more tasks than the others."""
-
-    def start(flags, *first):
-        cluster = swarm("--strategy rebalance")
-        cluster.type(*first, "node update --availability pause w2", "node update --availability pause w3")
-        cluster.type("service create --name app --replicas 3 --constraint node.hostname==w1 nginx")
-        cluster.type(f"service create --name db {flags} postgres")
-        cluster.type("node update --availability active w2", "node update --availability active w3")
-        return cluster
-
-    return start
-
-
 @pytest.mark.parametrize(
     "flags",
     [
@@ -212,15 +197,6 @@ def test_the_data_outlives_tasks_and_services(crowded, lines):
     assert cluster.running("renamed" if "renamed" in lines[1] else "db") == {"w1": 1}
 
 
-@pytest.mark.quick
-def test_a_second_service_with_the_name_of_the_volume_is_not_sent_to_it(crowded):
-    cluster = crowded(VOLUME)
-    for name, flags in ("other", ""), ("backup", ",readonly"):
-        assert "db has the volume rows on w1" in cluster.run(f"service create --name {name} {VOLUME}{flags} box").err
-    assert "w1" not in cluster.running("other")
-    assert not cluster.run(f"service create --name beside {VOLUME} --constraint node.hostname==w1 box").err
-
-
 def test_a_replica_runs_on_until_the_named_node_takes_it(crowded):
     cluster = crowded(VOLUME)
     cluster.type("node drain w2")
@@ -275,7 +251,7 @@ def test_two_replicas_exchange_their_volumes_only_while_they_are_stopped(swarm):
 
 def test_a_job_with_the_volume_of_a_service_gets_a_warning(crowded):
     result = crowded(VOLUME).run(f"service create --name backup --mode replicated-job {VOLUME},readonly busybox")
-    assert "db has the volume rows on w1, and backup gets an empty one" in result.err
+    assert "backup (on 1 of 3 nodes) and db (on w1) mount the volume rows" in result.err
 
 
 @pytest.mark.parametrize("flags", ["--reserve-cpu 3", "--reserve-cpu 1.2 --replicas 2 --update-parallelism 2"])

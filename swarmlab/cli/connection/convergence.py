@@ -14,7 +14,9 @@ from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
 from swarmlab.formats.notation.errors import CommandError
 from swarmlab.formats.notation.terminal import printable
+from swarmlab.scheduling.facts.pending_causes import DATA_BLOCKED, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
+from swarmlab.scheduling.facts.task_states import has_finished, is_updating, waits_for_room
 
 #: Seconds between two polls.
 _PERIOD = 0.1
@@ -26,7 +28,8 @@ _EXPLAINED = 3
 _STABLE = 5_000_000_000
 #: The same for every other task: one that ends at once has run for less.
 _SETTLED = 1_000_000_000
-_UNDER_WAY = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
+#: Seconds for which a task has to stay blocked. Its stored reason may be older than the command that has unblocked it.
+_BLOCKED_SECONDS = 2.0
 #: Final states of tasks that the restart policy may replace.
 _ENDED = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
 _STUCK = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
@@ -40,6 +43,8 @@ class ConvergenceStatus(NamedTuple):
     text: str
     #: Tasks that have not converged, to explain the delay.
     delayed_tasks: tuple[api.Task, ...] = ()
+    #: Tasks that only an operator can unblock.
+    blocked_tasks: tuple[api.Task, ...] = ()
 
 
 P = ParamSpec("P")
@@ -53,18 +58,25 @@ async def wait_for(
     """If the options ask to wait, wait until `condition` is met. It gets the other arguments.
 
     Raises:
-        CommandError: --timeout ended first; the message has the progress and the reasons.
+        CommandError: A task is blocked, or --timeout ended first; the message has the progress and the reasons.
     """
     if not should_wait(options):
         return
     deadline = time.monotonic() + options.timeout / 1e9 if options.timeout else float("inf")
     progress = ProgressLine(quiet=bool(options.quiet))
+    unblocked_at = time.monotonic()
     while True:
         look = await condition(client, *args, **kwargs)
         progress.update(look.text)
         if look.done:
             progress.close()
             return
+        if not look.blocked_tasks:
+            unblocked_at = time.monotonic()
+        elif time.monotonic() - unblocked_at >= _BLOCKED_SECONDS:
+            progress.close()
+            names = ", ".join(sorted({task.service_annotations.name for task in look.blocked_tasks}))
+            raise CommandError("\n".join([f"blocked: {names}", *await _reasons(client, look.blocked_tasks)]))
         if time.monotonic() >= deadline:
             progress.close()
             reasons = await _reasons(client, look.delayed_tasks)
@@ -114,7 +126,7 @@ async def _reason(client: Client, task: api.Task) -> str:
         if task.status.err:
             return f"{text}: {task.status.err}"
     else:
-        text = await _summary(client, task.id)
+        text = await _summary(client, task)
     tasks = await client.list_tasks(api.Filters(service_ids=(task.service_id,)))
     ended = _find_previous([task], tasks, _ENDED)
     return f"{text}; the previous task {_end(ended[0])}" if ended else text
@@ -128,20 +140,39 @@ def _end(task: api.Task) -> str:
     return f"{task.status.state.name.lower()}{why}"
 
 
-async def _summary(client: Client, task_id: api.TaskId) -> str:
+async def _summary(client: Client, task: api.Task) -> str:
     try:
-        explanation = await client.explain(task_id)
+        explanation = await client.explain(task.id)
     except api.NotFound:  # Removed since the last poll.
         return "removed"
+    if waits_for_data(task):
+        return "\n    ".join([explanation.summary, *explanation.suggestions])
     return "; ".join([explanation.summary, *explanation.suggestions[:1]])
 
 
+async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.Task, ...]:
+    """Return the tasks that wait for an operator: for their data, or in an update whose constraints no node meets."""
+    if not (pending := sorted(filter(waits_for_room, tasks), key=slot_name)):
+        return ()
+    from swarmlab.scheduling.facts.constraint import meets_constraints  # Slow imports.
+    from swarmlab.scheduling.moves import REPLACES
+
+    successors = {task.id for task in pending if REPLACES in task.annotations.labels}
+    nodes = await client.list_nodes() if successors else ()
+    return tuple(
+        task
+        for task in pending
+        if read_cause(task).code == DATA_BLOCKED
+        or (task.id in successors and not any(meets_constraints(task.spec, node) for node in nodes))
+    )
+
+
 async def service_converged(
-    client: Client, service_id: api.ServiceId, *, rolled_back: bool = False
+    client: Client, service_id: api.ServiceId, *, rolled_back: bool = False, stack: Sequence[api.ServiceId] = ()
 ) -> ConvergenceStatus:
     """Return whether a service has all its tasks and no others, or whether a job is complete.
 
-    `rolled_back`: the caller waits for a rollback, so a rollback is no error.
+    `rolled_back`: the caller waits for a rollback, so a rollback is no error. `stack`: all services that it waits for.
 
     Raises:
         NotFound: The service was removed.
@@ -153,10 +184,11 @@ async def service_converged(
         raise api.NotFound(f"service {service_id} was removed in the meantime") from error
     name = api.name_of(service)
     _check_update(service, rolled_back=rolled_back)
-    everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
+    listed = await client.list_tasks(api.Filters(service_ids=tuple(stack) or (service_id,)))
+    everything, blocked = [task for task in listed if task.service_id == service_id], await find_blocked(client, listed)
     mode = api.mode_of(service.spec)
     if mode.is_job:
-        return _job(service, everything)
+        return _job(service, everything)._replace(blocked_tasks=blocked)
     fresh = await client.list_tasks(api.Filters(service_ids=(service_id,), up_to_date=True))
     wanted, alive = _wanted(service, mode, fresh)
     leaving = [task for task in everything if _is_leaving(task)]
@@ -172,9 +204,12 @@ async def service_converged(
         text += f"; {slot_name(restarted[0])} {_end(restarted[0])}"
     if leaving:
         text += f", {len(leaving)} stopping"
-    status = service.update_status
-    if status is not None and status.state in _UNDER_WAY:
-        return ConvergenceStatus(False, f"{text}; {status.message or status.state.name.lower().replace('_', ' ')}")
+    running = {task.id for task in alive}
+    meant = (task for task in fresh if task.id not in running and task.desired_state <= api.TaskState.RUNNING)
+    late = tuple(sorted(meant, key=lambda task: (task.slot, task.id)))
+    if (status := service.update_status) and is_updating(service):
+        text += f"; {status.message or status.state.name.lower().replace('_', ' ')}"
+        return ConvergenceStatus(False, text, late, blocked)
     ended = _not_replaced(fresh)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
@@ -182,18 +217,14 @@ async def service_converged(
     if complete:
         text += f", {len(complete)} ended with exit code 0"
     missing = wanted - len(alive) - len(complete)
-    _check_ended(text, [task for task in ended if task not in complete], missing)
+    _check_ended(text, [task for task in ended if task not in complete and not has_finished(task)], missing)
     if wanted == 0 and mode.is_global:
         is_old = _age(service.meta.updated_at or service.meta.created_at) >= _EMPTY
-        return ConvergenceStatus(is_old, f"{name}: no node is suitable")
-    late = tuple(
-        sorted(
-            (task for task in fresh if task not in alive and task.desired_state <= api.TaskState.RUNNING),
-            key=lambda task: (task.slot, task.id),
+        return ConvergenceStatus(
+            is_old, f"{name}: {len(ended)} ended with exit code 0" if ended else f"{name}: no node is suitable"
         )
-    )
     young = any(_age(task.status.timestamp) < _SETTLED for task in alive)
-    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late)
+    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late, blocked)
 
 
 def _find_previous(

@@ -27,7 +27,7 @@ from swarmlab.scheduling.allocator.carriers import (
     why_no_overlay,
 )
 from swarmlab.scheduling.allocator.networks import driver_state_name
-from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, describe_ways_out, find_longest_wait, name_on_node
+from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, find_longest_wait, list_remedies, name_on_node
 from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.scheduling.facts.pending_causes import TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
@@ -336,7 +336,7 @@ def _data(facts: ClusterFacts) -> CheckResult:
     names = {node.id: api.node_name(node) for node in facts.nodes}
     problems = []
     for task in sorted(filter(waits_for_data, facts.tasks), key=slot_name):
-        ways_out = "; ".join(describe_ways_out(task.service_annotations.name, task.slot, read_cause(task).code))
+        ways_out = "; ".join(list_remedies(task))
         problems.append(problem(f"{slot_name(task)}: {task.status.err}", ways_out, severe=True))
     waiting: dict[str, list[str]] = defaultdict(list)
     filled = {(task.service_id, task.slot) for task in facts.tasks if is_live(task)}

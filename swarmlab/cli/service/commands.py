@@ -2,6 +2,7 @@
 
 import argparse
 import random
+from collections.abc import Sequence
 
 from swarmlab import api
 from swarmlab.api.mount_sources import find_written_sources
@@ -47,12 +48,17 @@ async def warn(client: Client, spec: api.ServiceSpec) -> None:
 
 
 async def wait_for_service(
-    client: Client, options: argparse.Namespace, service_id: api.ServiceId, *, rolled_back: bool = False
+    client: Client,
+    options: argparse.Namespace,
+    service_id: api.ServiceId,
+    *,
+    rolled_back: bool = False,
+    stack: Sequence[api.ServiceId] = (),
 ) -> None:
     """If the options ask to wait, wait until the tasks run, and warn about published ports that are not open."""
     if not should_wait(options):
         return
-    await wait_for(client, options, service_converged, service_id, rolled_back=rolled_back)
+    await wait_for(client, options, service_converged, service_id, rolled_back=rolled_back, stack=stack)
     service = await client.get_service(service_id)
     if service.endpoint is not None and service.endpoint.ports:
         for text in port_hints(service, (), await client.list_nodes()):
@@ -118,7 +124,7 @@ async def scale(options: argparse.Namespace) -> None:
         for service, spec in updates:
             await update_spec(client, service, spec)
             print_line(f"{api.name_of(service)} scaled to {replicas(spec)}")
-            if replicas(spec) > replicas(service.spec) and find_written_sources(spec.task):
+            if replicas(spec) > replicas(service.spec) and spec.task.container and spec.task.container.mounts:
                 await warn(client, spec)  # A replica may wait for its data.
         for service, _ in updates:
             await wait_for_service(client, options, service.id)

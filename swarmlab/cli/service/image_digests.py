@@ -47,6 +47,8 @@ async def require_digests(
     Raises:
         CommandError: One is not found.
     """
+    if _only_scales(wanted, present):
+        return {}
     wanted = [spec for spec in wanted if (old := present.get(spec.annotations.name)) and _has_digest(old.spec)]
     _, unresolved = _merge_specs(wanted, present, resolve)
     answers = await _request_digests(client, unresolved, unresolved)
@@ -56,6 +58,22 @@ async def require_digests(
     )
     _check_answers(unresolved, answers, remedy)
     return answers
+
+
+def _only_scales(wanted: Sequence[api.ServiceSpec], present: Mapping[str, api.Service]) -> bool:
+    """Return whether a deployment changes numbers of replicas, and no container. Then the present digests will do."""
+    scales = False
+    for spec in wanted:
+        if (old := present.get(spec.annotations.name)) is None:
+            return False
+        new, stored = keep_equal_parts(spec, old.spec).task.container, old.spec.task.container
+        # Secrets and configs have no ids yet, and credentials expire.
+        if new and stored:
+            new = replace(new, secrets=stored.secrets, configs=stored.configs, pull_options=stored.pull_options)
+        if new != stored:
+            return False
+        scales |= spec.replicated != old.spec.replicated
+    return scales
 
 
 async def to_deployed_specs(
@@ -152,8 +170,9 @@ def _with_answer(spec: api.ServiceSpec, answers: DigestAnswers) -> api.ServiceSp
     """Return the spec with the digest that was found. Without one, it stays as it is."""
     answer, image = _find_answer(spec, answers), image_in(spec)
     if isinstance(answer, Exception):
-        effect = f"service {spec.annotations.name} uses the tag, so versions may differ"
-        print_line(f"Warning: no digest for {image}; {effect}: {answer}", error=True)
+        effect = "keeps its digest" if _has_digest(spec) else "uses the tag, so versions may differ"
+        tag = images.without_digest(image)
+        print_line(f"Warning: no digest for {tag}; service {spec.annotations.name} {effect}: {answer}", error=True)
     return _with_image(spec, answer) if isinstance(answer, str) and answer != images.familiar_image(image) else spec
 
 

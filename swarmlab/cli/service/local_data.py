@@ -1,7 +1,8 @@
 """The local data of replicas on the command line: the operator's choice of a node, and warnings of node commands."""
 
 import argparse
-from collections.abc import Collection, Iterable, Iterator, Sequence
+import sys
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -9,13 +10,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, find_node
-from swarmlab.cli.connection.convergence import ConvergenceStatus
+from swarmlab.cli.connection.convergence import ConvergenceStatus, find_blocked
 from swarmlab.cli.output.formats import print_line
-from swarmlab.formats.notation.errors import UsageError
-from swarmlab.scheduling.facts.constraint import Constraints
+from swarmlab.formats.notation.errors import CommandError, UsageError
+from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import (
     RETURN_TO_DATA,
     DataHome,
+    describe_departure,
     describe_ways_out,
     find_binding_data,
     find_common_volume,
@@ -25,6 +27,7 @@ from swarmlab.scheduling.facts.data_nodes import (
 )
 from swarmlab.scheduling.facts.pending_causes import VOLUME_TAKEN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.replica_data import DATA_EXTENSION, DATA_KIND, GIVEN_UP, ReplicaData, to_replica_data
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, group_by_volume
 from swarmlab.scheduling.facts.task_states import age_key, is_live
 from swarmlab.scheduling.moves import REBALANCER_STATE
 
@@ -50,12 +53,31 @@ def list_bound_replicas(services: Iterable[api.Service], resources: Sequence[api
             yield BoundReplica(service, record, home)
 
 
-async def find_returning(client: Client, specs: Sequence[api.ServiceSpec]) -> set[str]:
-    """Return the names of the new services whose replicas have data on a node."""
-    if not any(map(find_binding_data, specs)):
-        return set()
-    services = [api.Service(spec=spec) for spec in specs]
-    return {api.name_of(each.service) for each in list_bound_replicas(services, await client.list_resources())}
+async def order_by_data(
+    client: Client, specs: Sequence[api.ServiceSpec], present: Container[str]
+) -> list[api.ServiceSpec]:
+    """Return the services of a stack in the order of their deployment. `present`: the names of existing services.
+
+    A new service that returns to its data goes first, or the others could fill its node. Of services that share a
+    volume, the one with the least choice goes first, since the others follow it.
+    """
+    by_name = {spec.annotations.name: spec for spec in specs}
+    volumes = {name: find_named_volumes(spec.task) for name, spec in by_name.items()}
+    if not any(map(find_binding_data, specs)) and not any(volumes.values()):
+        return list(specs)
+    new = [api.Service(spec=spec) for name, spec in by_name.items() if name not in present]
+    returning = {api.name_of(each.service) for each in list_bound_replicas(new, await client.list_resources())}
+    nodes = await client.list_nodes()
+
+    def rank(name: str) -> tuple[int, bool]:
+        spec = by_name[name]
+        return sum(meets_constraints(spec.task, node) for node in nodes), spec.replicated is not None
+
+    groups = (
+        group_by_volume({name: volumes[name] for name in sorted(each, key=rank)}) for each in group_by_volume(volumes)
+    )
+    names = [name for [group] in groups for name in group]
+    return [by_name[name] for name in sorted(names, key=lambda name: name not in returning)]
 
 
 async def _list_on_node(client: Client, node: api.Node) -> list[BoundReplica]:
@@ -74,28 +96,40 @@ async def warn_of_waits(client: Client, node: api.Node, changed: api.Node) -> fr
     is_paused = api.Availability.PAUSE is changed.spec.availability is not node.spec.availability
     stopped = set()
     for service, record, home in bound:
-        longest = find_longest_wait(service.spec.annotations.labels, home, changed)
-        if (service.id, record.slot) not in running or longest == 0:
+        spec, labels = service.spec, service.spec.annotations.labels
+        is_excluded = not meets_constraints(spec.task, changed)
+        longest = find_longest_wait(labels, home, changed, is_excluded=is_excluded)
+        if (service.id, record.slot) not in running:
             continue
-        placement = service.spec.task.placement or api.Placement()
         wait = f"waits{f' up to {api.format_duration(longest)}' if longest else ''} for its {home.text} on"
-        if is_away or not Constraints.parse(placement.constraints).match(changed):
+        if longest == 0:
+            if is_excluded and meets_constraints(spec.task, node):
+                _warn(f"{record.name} {describe_departure(spec, home, node, 'no longer meets the constraints')}")
+        elif is_away or is_excluded:
             stopped.add(service.id)
-            way_out = describe_ways_out(record.service, record.slot)[0]
+            way_out = describe_ways_out(spec.task, labels, record.service, record.slot)[0]
             _warn(f"{record.name} stops, and {wait} {api.node_name(node)}; {way_out}")
         elif is_paused:
             _warn(f"if {record.name} ends or is updated, it {wait} {api.node_name(node)} until that is active")
     return frozenset(stopped)
 
 
-async def warn_of_removal(client: Client, node: api.Node) -> None:
-    """Name the replicas whose data is given up with the node."""
-    for _, record, home in await _list_on_node(client, node):
-        _warn(
-            f"the {home.text} of {record.name} is on {api.node_name(node)}, and is given up with that node; "
-            f"if the machine joins again, 'swarmlab service update --data-node {record.slot}=NODE {record.service}' "
-            "returns to it"
-        )
+async def confirm_removal(client: Client, nodes: Iterable[api.Node], *, asks: bool) -> None:
+    """Name the data that is abandoned with the nodes. On a terminal, raise `CommandError` unless the user agrees."""
+    is_lost = False
+    for node in nodes:
+        for service, record, home in await _list_on_node(client, node):
+            _warn(
+                f"the {home.text} of {record.name} is on {api.node_name(node)}, and is given up with that node; "
+                f"if the machine rejoins, 'swarmlab service update --data-node {record.slot}=NODE {record.service}' "
+                "returns to it"
+            )
+            is_lost |= find_longest_wait(service.spec.annotations.labels, home, node, is_excluded=True) != 0
+    if is_lost and asks and sys.stdin.isatty() and sys.stderr.isatty():
+        print_line("A machine that rejoins before it is removed gets its replicas back.", error=True)
+        print("Remove anyway, and start these replicas elsewhere? [y/N] ", end="", file=sys.stderr, flush=True)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise CommandError("no node was removed")
 
 
 def _warn(text: str) -> None:
@@ -129,10 +163,11 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
         raise api.Unsupported("a Docker Swarm does not return replicas to their data; use a constraint there")
     resources = await client.list_resources()
     bound = [*list_bound_replicas([service], resources)]
-    data = find_binding_data(service.spec, _find_shared(resources), {each.home.source for each in bound})
+    written = {*find_named_volumes(service.spec.task), *(each.home.source for each in bound)}
+    data = find_binding_data(service.spec, _find_shared(resources), written)
     if not data:
         raise api.Precondition(
-            f"service {name} returns to no data, wanted: a replicated service that writes to a volume or a folder "
+            f"service {name} returns to no data, wanted: a replicated service that writes to a volume or a bind mount "
             f"which is not shared, without {RETURN_TO_DATA}=false"
         )
     tasks = sorted(await client.list_tasks(api.Filters(service_ids=(service.id,))), key=age_key)
@@ -182,7 +217,9 @@ async def check_arrivals(client: Client, service: api.Service, nodes: dict[int, 
     ]
     count = len(nodes) - len({task.slot for task in late})
     text = f"{api.name_of(service)}: {count} of {len(nodes)} replicas are on their nodes"
-    return ConvergenceStatus(not late, text, tuple(task for task in late if not task.node_id))
+    return ConvergenceStatus(
+        not late, text, tuple(task for task in late if not task.node_id), await find_blocked(client, late)
+    )
 
 
 def _warn_of_meeting(

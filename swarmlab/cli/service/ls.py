@@ -10,10 +10,12 @@ from swarmlab.cli.output.filters import OBJECT_FILTERS, enum_filter, filtered
 from swarmlab.cli.output.formats import format_labels, plain, show_list
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.ports import format_ports
-from swarmlab.scheduling.facts.service_health import FAILED_UPDATES, counts_completions
+from swarmlab.scheduling.facts.pending_causes import waits_for_data
+from swarmlab.scheduling.facts.service_health import FAILED_UPDATES, counts_completions, place_of, slot_name
+from swarmlab.scheduling.facts.task_states import is_updating
 
-#: Ends of the column REPLICAS after a failed update.
-_FAILED_UPDATE_ENDS = tuple(f"({text})" for text in FAILED_UPDATES.values())
+#: Ends of the column REPLICAS after a failed or blocked update.
+_FAILED_UPDATE_ENDS = tuple(f"{text})" for text in (*FAILED_UPDATES.values(), "blocked"))
 
 
 class ServiceRow(NamedTuple):
@@ -21,6 +23,8 @@ class ServiceRow(NamedTuple):
 
     service: api.Service
     status: api.ServiceStatus
+    #: Why a replica waits for its data, or a new task of an update finds no node; empty if none does.
+    blocked: str = ""
 
 
 def _replicas(row: ServiceRow) -> str:
@@ -35,6 +39,10 @@ def _replicas(row: ServiceRow) -> str:
     if mode is api.Mode.GLOBAL_JOB:
         text += f" ({status.completed_tasks}/{status.desired_tasks + status.completed_tasks} completed)"
     update = FAILED_UPDATES.get(row.service.update_status.state) if row.service.update_status is not None else None
+    if row.blocked and is_updating(row.service):
+        update = "update blocked"
+    elif row.blocked:
+        update = f"{update}, blocked" if update else "blocked"
     return text if update is None else f"{text} ({update})"
 
 
@@ -78,9 +86,35 @@ async def show_services(client: Client, services: Sequence[api.Service], options
     kept = sorted(filtered(services, options.filter, _FILTERS), key=lambda service: (api.name_of(service), service.id))
     ids = [] if options.quiet else [one.id for one in kept]
     statuses = {status.service_id: status for status in await client.list_service_statuses(ids)} if ids else {}
+    rows = [ServiceRow(service, statuses.get(service.id, api.ServiceStatus(service_id=service.id))) for service in kept]
+    reasons = await _find_blocked(client, rows) if ids else {}
     show_list(
-        [ServiceRow(service, statuses.get(service.id, api.ServiceStatus(service_id=service.id))) for service in kept],
-        COLUMNS,
-        options,
-        document=lambda row: {**plain(row.service), "service_status": plain(row.status)},
+        [row._replace(blocked=reasons.get(row.service.id, "")) for row in rows], COLUMNS, options, document=_to_document
     )
+
+
+def _to_document(row: ServiceRow) -> dict[str, object]:
+    return {
+        **plain(row.service),
+        "service_status": plain(row.status),
+        **({"blocked": row.blocked} if row.blocked else {}),
+    }
+
+
+async def _find_blocked(client: Client, rows: Sequence[ServiceRow]) -> dict[api.ServiceId, str]:
+    """Return `ServiceRow.blocked` by service."""
+    updating = {row.service.id for row in rows if is_updating(row.service)}
+    mounting = {
+        row.service.id for row in rows if row.service.spec.task.container and row.service.spec.task.container.mounts
+    }
+    if not (ids := tuple(sorted(updating | mounting))):
+        return {}
+    wanted = api.Filters(service_ids=ids, desired_states=(api.TaskState.READY, api.TaskState.RUNNING))
+    tasks = sorted(await client.list_tasks(wanted), key=lambda task: -task.slot)
+    outdated = {(task.service_id, place_of(task)) for task in tasks if task.status.state is api.TaskState.RUNNING}
+    return {
+        task.service_id: f"{slot_name(task)}: {task.status.err}"
+        for task in tasks
+        if task.status.state is api.TaskState.PENDING and task.status.err
+        if waits_for_data(task) or (task.service_id in updating and (task.service_id, place_of(task)) in outdated)
+    }

@@ -19,7 +19,7 @@ from swarmlab.cli.output.formats import print_line, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.service.commands import replicas, wait_for_service, warn, with_files
 from swarmlab.cli.service.image_digests import image_in, require_digests, to_deployed_specs
-from swarmlab.cli.service.local_data import find_returning
+from swarmlab.cli.service.local_data import order_by_data
 from swarmlab.cli.service.ls import show_services
 from swarmlab.cli.service.ps import show_tasks
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
@@ -51,7 +51,7 @@ async def deploy(options: argparse.Namespace) -> None:
     async with connect(options) as client:
         ids = await deploy_stack(client, stack, prune=bool(options.prune), resolve=options.resolve_image)
         for service_id in ids:
-            await wait_for_service(client, options, service_id)
+            await wait_for_service(client, options, service_id, stack=ids)
 
 
 async def deploy_stack(
@@ -73,9 +73,7 @@ async def deploy_stack(
     unchanged = []
     specs = [await with_files(client, request) for request in stack.services]
     specs = await to_deployed_specs(client, specs, present, resolve, digests)
-    # A service that returns to its data goes first, or the others could fill its node.
-    returning = await find_returning(client, [spec for spec in specs if spec.annotations.name not in present])
-    for spec in sorted(specs, key=lambda spec: spec.annotations.name not in returning):
+    for spec in await order_by_data(client, specs, present):
         name = spec.annotations.name
         service_id, changed = await _make_service(client, stack.name, spec, present.get(name))
         ids.append(service_id)

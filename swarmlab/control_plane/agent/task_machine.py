@@ -16,6 +16,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.nodes import START_REFUSED
 from swarmlab.control_plane.agent.exec import (
     ControllerOperation,
     Dependencies,
@@ -314,6 +315,8 @@ class TaskMachine:
         if error is not None and error.exit_code is not None:
             container = replace(status.container or api.ContainerStatus(), exit_code=error.exit_code)
             status = replace(status, container=container)
+        elif error is not None and old.state is api.TaskState.STARTING:
+            status = replace(status, cause=START_REFUSED)
         self.status = status
         self._unsaved = self._has_changed = True
 

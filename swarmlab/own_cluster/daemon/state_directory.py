@@ -102,7 +102,10 @@ class StateDirectory(DirectoryLock):
 
     def delete_all(self) -> None:
         """Delete all data of the swarm. The record goes first, so that an incomplete rest never counts as a member."""
-        for path in (self.path / _RECORD, self.manager, self.worker, self.certificates, self.path / _REMOTES):
+        worker, volumes = [self.worker], self.worker / "process" / "volumes"
+        if volumes.is_dir():  # The named volumes of processes stay, as those of an Engine do.
+            worker = [path for kept in (volumes, volumes.parent) for path in kept.parent.iterdir() if path != kept]
+        for path in (self.path / _RECORD, self.manager, *worker, self.certificates, self.path / _REMOTES):
             self.delete(path)
 
     def _read(self, name: str, kind: type[V]) -> V | None:

@@ -1,11 +1,11 @@
 """Networks of the swarm and of the node's own Engine, which Docker's API serves together: the swarm has priority."""
 
-import msgspec
 from aiohttp import web
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
-from swarmlab.own_cluster.docker_api import networks, queries
+from swarmlab.formats.docker_json import parse_time
+from swarmlab.own_cluster.docker_api import networks
 from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
 from swarmlab.own_cluster.docker_api.engine_networks import remove_unused
 from swarmlab.own_cluster.docker_api.errors import to_answer
@@ -53,21 +53,38 @@ async def find_network(client: Client, request: DockerRequest) -> DockerAnswer |
 
 async def prune_networks(client: Client, request: DockerRequest) -> DockerAnswer:
     """Remove the unused networks of both."""
-    removed: list[str] = []
-    if await request.engine.is_present():
-        from swarmlab.own_cluster.executors.docker.networks import CLUSTER_LABEL  # A slow import.
-
-        wanted = queries.filters(request)
-        wanted = {**wanted, "label!": [*wanted.get("label!", ()), CLUSTER_LABEL]}
-        query = {"filters": msgspec.json.encode(wanted).decode()}
-        found = await request.engine.request("POST", "/networks/prune", request.version, query)
-        removed += found["NetworksDeleted"] or ()
+    removed = await _prune_engine(request) if await request.engine.is_present() else []
     try:
         removed += (await networks.prune_networks(client, request)).value["NetworksDeleted"] or ()
         await remove_unused(client, request)
     except api.Precondition:
         pass  # The node manages no swarm.
     return DockerAnswer(value={"NetworksDeleted": removed or None})
+
+
+async def _prune_engine(request: DockerRequest) -> list[str]:
+    """Remove the Engine's unused networks, except those that stand for networks of the swarm.
+
+    Its own prune cannot spare them: with two filters `label!`, it keeps only the networks that have both labels.
+    """
+    from swarmlab.own_cluster.executors.docker.networks import CLUSTER_LABEL  # A slow import.
+
+    matches, removed = networks.to_prune_filter(request), []
+    for network in await request.engine.request(
+        "GET", "/networks", request.version, {"filters": '{"dangling":["true"]}'}
+    ):
+        labels = network.get("Labels") or {}
+        if CLUSTER_LABEL in labels or network.get("ConfigOnly") or network.get("Ingress"):
+            continue
+        if matches(labels, parse_time(network["Created"]) or 0):
+            try:
+                await request.engine.request("DELETE", f"/networks/{network['Id']}", request.version)
+            except DockerError as error:
+                if error.status not in (403, 404, 409):
+                    raise
+                continue  # A new container uses it, or another client was faster.
+            removed.append(network["Name"])
+    return removed
 
 
 HANDLERS: HandlerTable = {

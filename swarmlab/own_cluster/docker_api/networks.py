@@ -4,7 +4,7 @@ Networks of a single node belong to its Engine. Requests for them fail here with
 """
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
@@ -83,20 +83,27 @@ async def create_network(client: Client, request: DockerRequest) -> DockerAnswer
 
 async def prune_networks(client: Client, request: DockerRequest) -> DockerAnswer:
     """Remove the matching networks that nothing uses, except for the ingress network."""
-    wanted = queries.filters(request, {"until", "label", "label!"})
-    until = min((_parse_until(text) for text in wanted.get("until", ())), default=None)
-    removed = []
+    matches, removed = to_prune_filter(request), []
     for network in await _filter_unused(client, await client.list_networks(), unused=True):
-        labels = network.spec.annotations.labels
-        is_older = until is None or (network.meta.created_at or 0) <= until
-        is_kept = any(_has_label(labels, text) for text in wanted.get("label!", ()))
-        if is_older and not is_kept and not network.spec.ingress and _has_labels(labels, wanted):
+        if matches(network.spec.annotations.labels, network.meta.created_at or 0) and not network.spec.ingress:
             try:
                 await client.remove_network(network.id)
             except (api.Precondition, api.NotFound):
                 continue  # A new service uses it, or another client was faster.
             removed.append(network.spec.annotations.name)
     return DockerAnswer(value={"NetworksDeleted": removed or None})
+
+
+def to_prune_filter(request: DockerRequest) -> Callable[[Mapping[str, str], int], bool]:
+    """Return whether a request prunes a network, as a function of its labels and its time of creation."""
+    wanted = queries.filters(request, {"until", "label", "label!"})
+    until = min((_parse_until(text) for text in wanted.get("until", ())), default=None)
+
+    def matches(labels: Mapping[str, str], created: int) -> bool:
+        is_kept = any(_has_label(labels, text) for text in wanted.get("label!", ()))
+        return (until is None or created <= until) and not is_kept and _has_labels(labels, wanted)
+
+    return matches
 
 
 def _parse_until(text: str) -> int:

@@ -11,9 +11,9 @@ from swarmlab.api.go_template import GoTemplate, TemplateError
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, parse_switch
-from swarmlab.plugin.move_rules import is_below, split_list
+from swarmlab.plugin.move_rules import VOLUMES, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
-from swarmlab.scheduling.facts.pending_causes import DATA, VOLUME_TAKEN
+from swarmlab.scheduling.facts.pending_causes import VOLUME_TAKEN, read_cause
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 
 #: Label of a service. "true": its replicas always wait for their data; a duration: for so long; "false": they are
@@ -33,11 +33,13 @@ class DataHome(NamedTuple):
     is_certain: bool
     service: str
     slot: int
+    #: The replica goes there if it can, but does not wait.
+    is_optional: bool = False
 
     @property
     def kind(self) -> str:
-        """Either "folder" or "volume"."""
-        return "folder" if self.source.startswith("/") else "volume"
+        """Either "directory" or "volume"."""
+        return "directory" if self.source.startswith("/") else "volume"
 
     @property
     def name(self) -> str:
@@ -102,13 +104,24 @@ def _read_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
         return None  # A version without the label has stored it.
 
 
-def find_longest_wait(labels: Mapping[str, str], home: DataHome, node: api.Node) -> api.Duration | None:
-    """Return how long a replica waits for its node, while that does not take it. None: without a limit."""
-    value = _read_return(labels)
-    if value is not None and not isinstance(value, bool):
-        return value
+def is_disposable(labels: Mapping[str, str]) -> bool:
+    """Return whether the service lets its replicas move without their data."""
+    return RETURN_TO_DATA not in labels and VOLUMES in split_list(labels.get(MoveRules.ALLOW, ""))
+
+
+def find_longest_wait(
+    labels: Mapping[str, str], home: DataHome, node: api.Node, *, is_excluded: bool = False
+) -> api.Duration | None:
+    """Return how long a replica waits for its node, while that does not take it. None: without a limit.
+
+    `is_excluded`: the placement rules of its service exclude the node.
+    """
+    if home.is_optional or is_disposable(labels):
+        return api.Duration(0)
+    if (value := _read_return(labels)) is not None:
+        return None if isinstance(value, bool) else value
     is_away = node.status.state is api.NodeState.DOWN or node.spec.availability is api.Availability.DRAIN
-    return api.Duration(0) if is_away and not home.is_certain and value is None else None
+    return api.Duration(0) if (is_away or is_excluded) and not home.is_certain else None
 
 
 class _StoredSettings(api.Value, frozen=True):
@@ -168,10 +181,28 @@ def describe_unready(node: api.Node) -> str:
     return {api.Availability.PAUSE: "paused", api.Availability.DRAIN: "drained"}.get(node.spec.availability, "")
 
 
-def describe_ways_out(service: str, slot: int, code: str = DATA) -> tuple[str, str]:
-    """Return what the operator can do about a replica that waits because of local data, with this code."""
-    first = f"'swarmlab service update --give-up-data {slot} {service}' starts it elsewhere, without that data"
+def describe_departure(spec: api.ServiceSpec, home: DataHome, node: api.Node, why: str) -> str:
+    """Return the warning about a replica that a placement rule takes away from its data, without its subject."""
+    sources = dict.fromkeys((home.source, *find_binding_data(spec)))
+    data = ", ".join(home._replace(source=source).text for source in sources)
+    return f"leaves its {data} behind on {api.node_name(node)}, which {why}; the label {RETURN_TO_DATA}=true pins it"
+
+
+def describe_ways_out(spec: api.TaskSpec, labels: Mapping[str, str], service: str, slot: int) -> tuple[str, ...]:
+    """Return what the operator can do about a replica that waits for its data: now, and for good."""
+    update = "swarmlab service update"
+    sources = (mount.source for mount in find_mounted_data(spec) if mount.is_local and mount.source)
+    shared = ",".join(dict.fromkeys((*split_list(labels.get(MoveRules.SHARED, "")), *sources)))
     return (
-        "add a node" if code == VOLUME_TAKEN else first,
-        f"'swarmlab service update --data-node {slot}=NODE {service}' starts it on a node of your choice",
+        f"'{update} --give-up-data {slot} {service}' starts it elsewhere, without that data",
+        f"'{update} --data-node {slot}=NODE {service}' starts it on a node of your choice",
+        f"to unpin the service permanently, label it {RETURN_TO_DATA}=false if its data is disposable, "
+        f"or {MoveRules.SHARED}={shared} if all nodes share that storage",
     )
+
+
+def list_remedies(task: api.Task) -> tuple[str, ...]:
+    """Return `describe_ways_out` for a pending task."""
+    service = task.service_annotations
+    first, *others = describe_ways_out(task.spec, service.labels, service.name, task.slot)
+    return "add a node" if read_cause(task).code == VOLUME_TAKEN else first, *others

@@ -11,6 +11,8 @@ from swarmlab.scheduling.facts.task_states import waits_for_room
 
 #: The node with its data does not take it.
 DATA: Final = "data"
+#: The same, and only an operator can change that.
+DATA_BLOCKED: Final = "data-blocked"
 #: It has left its data, and each node with room has the volume of another replica.
 VOLUME_TAKEN: Final = "volume-taken"
 #: It is a start-first successor with data, and lacks only the ports or the room of its predecessor.
@@ -21,7 +23,7 @@ TURN: Final = "turn"
 NEVER_FITS: Final = "never-fits"
 #: A pod has scheduling gates. The values are their names.
 GATES: Final = "gates"
-_BY_DATA = (DATA, VOLUME_TAKEN, PREDECESSOR)
+_BY_DATA = (DATA, DATA_BLOCKED, VOLUME_TAKEN, PREDECESSOR)
 
 # Up to 0.7.0, only texts were stored. These are theirs, and must not follow the present ones.
 _EARLIER_ERRORS = {

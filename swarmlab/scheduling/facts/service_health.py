@@ -91,12 +91,20 @@ def find_problems(
         lost: Nodes that are down. Their tasks keep the last reported state, but do not serve.
     """
     by_place: dict[tuple[int, str], list[api.Task]] = defaultdict(list)
+    filled = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.COMPLETE}
     for task in newest_first(tasks):
-        by_place[place_of(task)].append(task)
+        if not (place_of(task) in filled and _is_outdated_failure(task, service)):
+            by_place[place_of(task)].append(task)
     for found in by_place.values():
         found[1:] = [task for successor, task in pairwise(found) if not _is_late_report(task, successor)]
     of_tasks = _task_problems(service, by_place, now, lost) or _server_problems(service, by_place, lost)
     return (*_update_problems(service), *of_tasks)
+
+
+def _is_outdated_failure(task: api.Task, service: api.Service) -> bool:
+    """Return whether the task has failed with a spec that an update or a rollback has replaced."""
+    has_failed = task.status.state in _FAILED and task.desired_state > api.TaskState.COMPLETE
+    return has_failed and task.spec_version not in (None, service.spec_version) and task.spec != service.spec.task
 
 
 def _is_late_report(task: api.Task, successor: api.Task) -> bool:

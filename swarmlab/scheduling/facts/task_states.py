@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.defaults import may_finish
 from swarmlab.framework.store import Snapshot
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
@@ -51,6 +52,17 @@ def is_live(task: api.Task) -> bool:
 def has_stopped(task: api.Task) -> bool:
     """Return whether the task ended for any reason, or was given up."""
     return task.status.state > _RUNNING
+
+
+def has_finished(task: api.Task) -> bool:
+    """Return whether a one-shot task, such as a migration, has ended with exit code 0."""
+    return task.status.state is _COMPLETE and may_finish(task)
+
+
+def is_updating(service: api.Service) -> bool:
+    """Return whether an update or rollback of the service is in progress."""
+    status = service.update_status
+    return status is not None and status.state in (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
 
 def ended_at(task: api.Task) -> api.Instant:

@@ -16,7 +16,7 @@ from swarmlab.scheduling.facts.replica_data import (
     load_replica_data,
     to_replica_data,
 )
-from swarmlab.scheduling.facts.task_states import SlotKey
+from swarmlab.scheduling.facts.task_states import SlotKey, node_is_lost
 
 #: Most replicas of removed services whose data is remembered. Those that were removed first are dropped.
 MOST_REMOVED = 1_000
@@ -41,8 +41,8 @@ class DataKeeper:
         self._services: set[api.ServiceId] = set()
         #: {slot to check: its service}. That is kept, since it may be removed before the check.
         self._slots: dict[SlotKey, api.Service] = {}
-        #: Such a service was created or removed.
-        self._has_other_services = bool(view.count(api.Resource))
+        #: Such a service was created or removed, or a machine may have rejoined.
+        self._needs_sweep = bool(view.count(api.Resource))
         for service in view.services():
             self._add_service(service)
 
@@ -58,15 +58,15 @@ class DataKeeper:
                 settled = self._proposals.on_proposal_result(event, now)
                 effects += settled.effects
                 for key in settled.again:
-                    self._has_other_services |= key is None
+                    self._needs_sweep |= key is None
                     self._mark(key)
             case TimerFired(name=name) if name == RETRY_TIMER:
                 self._proposals.resume()
             case _:
                 return ()
-        if self._proposals.is_busy or not (self._slots or self._has_other_services):
+        if self._proposals.is_busy or not (self._slots or self._needs_sweep):
             return effects
-        items = self._store_slots() or [*self._store_removals(now)]
+        items = self._store_slots() or [*self._sweep(now)]
         return effects + self._proposals.propose(items) if items else effects
 
     def _on_change(self, changes: Iterable[api.Change]) -> None:
@@ -78,16 +78,19 @@ class DataKeeper:
                     self._mark(SlotKey(obj.service_id, obj.slot))
             elif type(obj) is api.Service:
                 if change.kind is api.ChangeKind.REMOVED:
-                    self._has_other_services |= obj.id in services
+                    self._needs_sweep |= obj.id in services
                     services.discard(obj.id)
                 elif obj.id not in services:
                     self._add_service(obj)
+            elif type(obj) is api.Node:
+                is_gone = change.kind is api.ChangeKind.REMOVED or node_is_lost(obj)
+                self._needs_sweep |= is_gone or bool(obj.description and obj.description.earlier_ids)
 
     def _add_service(self, service: api.Service) -> None:
         specs = filter(None, (service.spec, service.previous_spec))
         if any(find_lasting_data(spec.task) for spec in specs) and remembers_data(self._view, service.spec):
             self._services.add(service.id)
-            self._has_other_services = True
+            self._needs_sweep = True
             for task in self._view.tasks_of(service.id):
                 self._slots[SlotKey(service.id, task.slot)] = service
 
@@ -107,25 +110,30 @@ class DataKeeper:
             items.insert(0, ProposalItem(None, (api.Create(DATA_EXTENSION),)))
         return items
 
-    def _store_removals(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
-        """Mark the records of removed services, and delete those beyond `MOST_REMOVED`."""
-        if not self._has_other_services:
+    def _sweep(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
+        """Follow rejoined machines, mark the records of removed services, and delete those beyond `MOST_REMOVED`."""
+        if not self._needs_sweep:
             return
-        self._has_other_services = False
+        self._needs_sweep = False
         removed: list[tuple[ReplicaData, api.Resource]] = []
         for stored in self._view.all(api.Resource):
             if (record := to_replica_data(stored)) is None:
                 continue
-            if self._view.by_name(api.Service, record.service) is None:
+            if (service := self._view.by_name(api.Service, record.service)) is None:
                 removed.append((record, stored))
-            elif record.removed_at is not None:
-                yield ProposalItem(None, (_to_action(replace(record, removed_at=None), stored),))
+            else:
+                tasks = self._view.tasks_in(service.id, record.slot)
+                yield from _update(replace(record.with_rejoined(self._view, tasks), removed_at=None), stored)
         removed.sort(key=lambda pair: (-(pair[0].removed_at or now), pair[0].slot))
         for record, stored in removed[:MOST_REMOVED]:
-            if record.removed_at is None:
-                yield ProposalItem(None, (_to_action(replace(record, removed_at=now), stored),))
+            yield from _update(replace(record.with_rejoined(self._view), removed_at=record.removed_at or now), stored)
         for _, stored in removed[MOST_REMOVED:]:
             yield ProposalItem(None, (api.Delete(api.Resource, stored.id),))
+
+
+def _update(record: ReplicaData, stored: api.Resource) -> Iterator[ProposalItem[SlotKey | None]]:
+    if record != to_replica_data(stored):
+        yield ProposalItem(None, (_to_action(record, stored),))
 
 
 def _to_action(record: ReplicaData, stored: api.Resource | None) -> api.Action:

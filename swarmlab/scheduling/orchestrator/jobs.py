@@ -7,11 +7,11 @@ from enum import Enum
 from swarmlab import api
 from swarmlab.framework.component import ProposalItem
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, slot_of, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, is_updating, slot_of, tasks_at
 from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
 from swarmlab.scheduling.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot
 from swarmlab.scheduling.orchestrator.slots import ServiceContext, with_desired_state
-from swarmlab.scheduling.orchestrator.update import is_in_progress, with_update_completed
+from swarmlab.scheduling.orchestrator.update import with_update_completed
 
 
 class JobsOrchestrator(Orchestrator):
@@ -61,7 +61,7 @@ class JobsOrchestrator(Orchestrator):
     def _reconcile(self, context: ServiceContext) -> list[ProposalItem[SlotKey]]:
         job = context.service.spec.replicated_job
         items: list[ProposalItem[SlotKey]] = []
-        if is_in_progress(context.service):
+        if is_updating(context.service):
             # The rollback of a job is just a new run, so it is completed at once.
             done = api.Update(with_update_completed(context.service, context.now))
             items.append(ProposalItem(SlotKey(context.service.id, EVERYTHING), (done,)))

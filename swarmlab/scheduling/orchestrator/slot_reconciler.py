@@ -29,8 +29,10 @@ from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
     created_at,
+    has_finished,
     has_stopped,
     is_live,
+    is_updating,
     may_be_running,
     waits_for_room,
 )
@@ -43,6 +45,7 @@ from swarmlab.scheduling.moves import (
     MOVE_TIMEOUT,
     MOVE_TO,
     MOVED,
+    REPLACES,
     TASK_GONE,
     disruptions_allowed,
     is_move,
@@ -51,14 +54,13 @@ from swarmlab.scheduling.moves import (
     predecessor_of,
 )
 from swarmlab.scheduling.orchestrator.slots import (
+    RecreatePhase,
     ServiceContext,
     may_restart,
     must_leave_node,
     restart_time,
     with_desired_state,
 )
-
-_UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
 
 def may_stop_old_task(new: api.Task, service: api.Service, view: Snapshot) -> bool:
@@ -103,8 +105,7 @@ def blocking_reason(
         return NOT_REPLICATED
     if task.status.state != api.TaskState.RUNNING or task.desired_state != api.TaskState.RUNNING:
         return not_running(task.status.state, task.desired_state)
-    status = context.service.update_status
-    if (status is not None and status.state in _UPDATING) or context.is_dirty(task):
+    if is_updating(context.service) or context.is_dirty(task):
         return api.Reason("update", "the service is being updated")
     if sum(map(is_live, slot)) != 1:
         return SLOT_TAKEN
@@ -124,6 +125,8 @@ def end_record(outcome: str, new: api.Task, old: api.Task | None, now: api.Insta
 
 #: How often a stop-first move checks if its service allows the old task to stop.
 MOVE_CHECK_INTERVAL = api.SECOND
+#: How often the slots of an update that replaces all tasks at once check each other.
+_HOLD_INTERVAL = 250 * api.MILLISECOND
 
 
 class SlotChanges(NamedTuple):
@@ -152,6 +155,8 @@ def reconcile_slot(
         new, old = pair
         if is_move(new):
             return _end_move(new, old, slot, context) or _hand_over(new, old, slot, context)
+        if has_finished(new):  # It ended before it was reported as running.
+            return SlotChanges((api.Update(with_desired_state(old, api.TaskState.SHUTDOWN)),))
         is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
         is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
         if is_needed and is_sound and context.can_hand_over(old):
@@ -238,6 +243,7 @@ class _SlotAnalysis:
                 api.Update(with_desired_state(task, context.goal))
                 for task in self._kept
                 if task.desired_state < context.goal
+                and not self._is_future(_find_hold(task, context, "stopping"))
                 and not self._is_future(restart_time(task, self._slot, context.view))
             ]
         live = len(self._kept) + len(self._waiting) + (replaced is not None)
@@ -336,7 +342,17 @@ def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: 
         return SlotChanges((api.Update(with_desired_state(new, context.goal)),), again=limit, doubled=True)
     if is_move(new) and not may_stop_old_task(new, context.service, view):
         return SlotChanges(again=min(limit, api.after(now, MOVE_CHECK_INTERVAL)), doubled=True)
+    if not must_leave_node(view, old) and now < (again := _find_hold(new, context, "preparing")):
+        return SlotChanges(again=again, doubled=True)
     return stop
+
+
+def _find_hold(new: api.Task, context: ServiceContext, phase: RecreatePhase) -> api.Instant:
+    """Return when to check again whether all slots have passed the phase; now if the task need not wait for that."""
+    now = context.now
+    if REPLACES in new.annotations.labels and phase in context.open_phases and now < created_at(new) + MOVE_TIMEOUT:
+        return api.after(now, _HOLD_INTERVAL - now % _HOLD_INTERVAL)  # All slots get the same instant.
+    return now
 
 
 def _end_move(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges | None:

@@ -6,7 +6,7 @@ All decisions follow from the tasks in the store, so they survive a change of le
 import random
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -15,18 +15,28 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import spread_keys
 from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
 from swarmlab.scheduling.facts.data_nodes import follows_docker, is_attached
-from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
     created_at,
     ended_at,
     has_stopped,
+    host_ports,
     is_live,
+    may_be_running,
     newest_task,
     node_is_lost,
 )
-from swarmlab.scheduling.moves import MOVE_TIMEOUT, REPLACES, REPLACES_ORDER, STOP_FIRST, is_move, is_stop_first
+from swarmlab.scheduling.moves import (
+    MOVE_TIMEOUT,
+    REPLACES,
+    REPLACES_ORDER,
+    STOP_FIRST,
+    is_move,
+    is_stop_first,
+    predecessor_of,
+)
 
 #: How long a replacement waits for the old task to stop. Source: SwarmKit `restart.go`.
 OLD_TASK_TIMEOUT = api.MINUTE
@@ -243,6 +253,8 @@ def _without_pull_options(spec: api.TaskSpec) -> api.TaskSpec:
 
 
 _ROLLING_BACK = (api.UpdateState.ROLLBACK_STARTED, api.UpdateState.ROLLBACK_PAUSED)
+#: Phases of a stop-first update of all slots at once: all new tasks are prepared, and then all old ones stop.
+RecreatePhase = Literal["preparing", "stopping"]
 
 
 class ServiceContext:
@@ -292,6 +304,22 @@ class ServiceContext:
         """Where the local data of its replicas lies."""
         return ServiceData(self.view, self.service, self.service.spec)
 
+    @cached_property
+    def open_phases(self) -> Container[RecreatePhase]:
+        """The phases that some slot has not passed, if the update must not run two versions together."""
+        phases: set[RecreatePhase] = set()
+        replicated, most = self.service.spec.replicated, self.config.parallelism
+        if self.start_first or not (most == 0 or (replicated is not None and most >= replicated.replicas > 1)):
+            return phases
+        for new in filter(is_live, self.view.tasks_of(self.service.id)):
+            old = self.view.task(predecessor_of(new))
+            is_refused = new.status.state is api.TaskState.PENDING and new.status.err
+            if old is not None and may_be_running(self.view, old) and self.is_dirty(old) and not is_refused:
+                phases.add("stopping")
+                if is_live(old) and new.status.state is not api.TaskState.READY:
+                    phases.add("preparing")
+        return phases
+
     def must_leave(self, task: api.Task) -> bool:
         """Return whether the node of the task may not keep it, or the operator has sent it to its data elsewhere."""
         return must_leave_node(self.view, task) or self.data.is_misplaced(task)
@@ -333,6 +361,8 @@ class ServiceContext:
 
         `needs_place`: it has no room beside the old task, and so is stop-first.
         """
+        if self.mode.is_global:
+            needs_place = not set(host_ports(old.endpoint)).isdisjoint(host_ports(self._pattern.endpoint))
         if self.start_first and not (needs_place or self.data.is_misplaced(old)):
             return self.new_task(ids, key, api.TaskState.READY if is_restart else None, {REPLACES: old.id})
         return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})

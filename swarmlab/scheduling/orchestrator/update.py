@@ -4,9 +4,10 @@ A `Rollout` tracks the slots to replace, the slots under way, and the state of t
 a new leader, `restore` reads from the store which slots are done and which are under way, and the failed new tasks that
 are still in the history of their slots.
 
-Three rules that SwarmKit lacks. A paused rollback stays paused. A new task counts as failed if it does not run within
-the monitor time plus ten minutes, or plus the service label `swarmlab.update.timeout`. And a replica that had no node
-is replaced first; if it then waits again, the update goes on without it.
+Four rules that SwarmKit lacks. A paused rollback stays paused. A one-shot task that exits with 0 has succeeded. A new
+task counts as failed if it does not run within the monitor time plus ten minutes, or plus the service label
+`swarmlab.update.timeout`. And a replica that had no node is replaced first; if it then waits again, the update goes on
+without it.
 """
 
 import heapq
@@ -22,6 +23,7 @@ from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     created_at,
     ended_at,
+    has_finished,
     has_stopped,
     is_live,
     tasks_at,
@@ -155,7 +157,7 @@ class Rollout:
                 self._parked.add(last.id)
             elif last.status.state < api.TaskState.RUNNING and is_live(last):
                 self._begin(key, last)
-            elif last.status.state == api.TaskState.RUNNING:
+            elif last.status.state == api.TaskState.RUNNING or has_finished(last):
                 self._end(key, ended_at(last))
 
     def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
@@ -167,7 +169,7 @@ class Rollout:
 
     def _failed_before(self, task: api.Task) -> bool:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
-        if not has_stopped(task) or not ended_without_shutdown(task):
+        if not has_stopped(task) or not ended_without_shutdown(task) or has_finished(task):
             return False
         return task.status.state == api.TaskState.REJECTED or ended_at(task) <= created_at(task) + self._monitor
 
@@ -213,7 +215,7 @@ class Rollout:
         elif has_stopped(task) and not has_stopped(old):
             since = self._running_since[task.id]
             early = since is None or now - since <= self._monitor
-            if early and is_live(old) and is_live(task) and state != api.TaskState.ORPHANED:
+            if early and is_live(old) and is_live(task) and state != api.TaskState.ORPHANED and not has_finished(task):
                 self._fail(task.id)
             if is_active:
                 self._end(key, now)
@@ -345,11 +347,6 @@ class Rollout:
 def _is_unplaced(slot: Sequence[api.Task]) -> bool:
     live = [task for task in slot if is_live(task)]
     return bool(live) and all(map(waits_for_room, live))
-
-
-def is_in_progress(service: api.Service) -> bool:
-    """Return whether an update or rollback of the service is in progress."""
-    return service.update_status is not None and service.update_status.state in IN_PROGRESS
 
 
 def monitor_time(config: api.UpdateConfig) -> api.Duration:

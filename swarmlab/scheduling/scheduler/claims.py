@@ -22,7 +22,7 @@ ClaimKind = Literal["slot", "move", "held", "joint"]
 #: The stages in which a kind does not count. No room is held against a task whose data is on that node, too.
 _OPEN_IN = {"slot": (), "move": (Stage.MOVES,), "held": (Stage.DATA, Stage.JOINT), "joint": (Stage.JOINT,)}
 #: The stages in which successors may take the places of their predecessors.
-REPLACING = (Stage.DATA, Stage.GLOBAL, Stage.VACATED, Stage.EVICTED, Stage.IN_PLACE, Stage.LARGER_GLOBAL)
+REPLACING = (Stage.DATA, Stage.GLOBAL, Stage.SHARING, Stage.VACATED, Stage.EVICTED, Stage.IN_PLACE, Stage.LARGER_GLOBAL)
 
 
 class Claim(NamedTuple):

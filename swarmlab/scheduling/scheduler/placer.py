@@ -9,11 +9,12 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, read_only
 from swarmlab.plugin.hosting.round_pause import RoundPause
-from swarmlab.scheduling.facts.data_nodes import name_on_node
+from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
-from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
+from swarmlab.scheduling.scheduler.filters import allowed_nodes
 from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
@@ -90,15 +91,34 @@ class StepPlacer:
                 volume = f"volume {name_on_node(data.common_volume, data.name)} of another replica"
                 taken = self._changes.view.table.base.to_flags(data.common_nodes.values())
                 closed[batch.id] = [Refusals(taken, volume, plugin=DATA)]
+            if step.followers:
+                closed.setdefault(batch.id, []).append(self._find_unsuitable(batch, step.followers))
             batches.append(batch)
         if not closed:
             return self._call_strategies(step.stage, batches)
         with self._changes.refusing([], closed):
             left = self._call_strategies(step.stage, batches)
             volumes = {each.batch.id: closed[each.batch.id][0].reason for each in left if each.batch.is_apart}
-            return self._share_volumes(step.stage, left, volumes) if volumes else left
+            return self._place_surplus(step.stage, left, volumes) if volumes else left
 
-    def _share_volumes(self, stage: Stage, left: list[UnplacedTasks], volumes: dict[str, str]) -> list[UnplacedTasks]:
+    def _find_unsuitable(self, batch: TaskBatch, followers: Sequence[TaskBatch]) -> Refusals:
+        """Return the nodes that take the batch, but not its followers too. One that leaves too few nodes is ignored."""
+        view = self._changes.view
+        group, *others = (view.register_group(each.to_group(self._snapshot)) for each in (batch, *followers))
+        suitable = possible = view.capacity(group) > 0
+        cpus, memory = group.reservation.nano_cpus, group.reservation.memory_bytes
+        wishes = [allowed_nodes(other, view.table) for other in others]
+        for other in others:
+            cpus, memory = cpus + other.reservation.nano_cpus, memory + other.reservation.memory_bytes
+            wishes.append(
+                (view.capacity(other) > 0) & (view.nodes.cpu_free >= cpus) & (view.nodes.memory_free >= memory)
+            )
+        for wish in wishes:
+            if (suitable & wish).sum() >= group.count:
+                suitable = suitable & wish
+        return Refusals(read_only(possible & ~suitable), "unsuitable for a service with the same volume", plugin=DATA)
+
+    def _place_surplus(self, stage: Stage, left: list[UnplacedTasks], volumes: dict[str, str]) -> list[UnplacedTasks]:
         """Let new replicas share a volume. One that has left its data does so only if others do."""
         view, displaced = self._changes.view, self._changes.displaced
         final, again, sharing = [each for each in left if not (each.shortage or each.batch.is_apart)], [], []
@@ -111,7 +131,9 @@ class StepPlacer:
             rest = replace(rest, id=rest.id.removesuffix(_APART), is_apart=False)
             if waiting := [TaskBatch.of(rest.id, [task]) for task in rest.tasks if task.id in displaced]:
                 group, data = rest.to_group(self._snapshot), ServiceData.of_task(self._snapshot, rest.tasks[0])
-                if view.capacity(group).any() and not (data and data.is_used_together()):
+                if view.capacity(group).any() and not (
+                    is_disposable(group.labels) or (data and data.is_used_together())
+                ):
                     why, rest = api.Shortage(DATA, volumes[batch.id], 0), rest.without(displaced)
                     final += [UnplacedTasks(group, one, None, why) for one in waiting]
             again.append(apart)

@@ -6,14 +6,23 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Group, Placement
+from swarmlab.api.defaults import may_finish
+from swarmlab.plugin import Group, Placement, Refusals
 from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
-from swarmlab.scheduling.facts.pending_causes import DATA, PREDECESSOR, VOLUME_TAKEN
-from swarmlab.scheduling.facts.task_states import created_at
+from swarmlab.scheduling.facts.pending_causes import DATA, DATA_BLOCKED, PREDECESSOR, VOLUME_TAKEN
+from swarmlab.scheduling.facts.task_states import created_at, is_updating
 from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group
 from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
-from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason, refusal_reason, refusal_texts
+from swarmlab.scheduling.scheduler.filters import (
+    DRIVER,
+    MAX_REPLICAS,
+    NETWORK,
+    count_shortages,
+    pending_reason,
+    refusal_reason,
+    refusal_texts,
+)
 from swarmlab.scheduling.scheduler.gangs import GANG, job_shortage
 from swarmlab.scheduling.scheduler.placer import UnplacedTasks
 from swarmlab.scheduling.scheduler.round_changes import StaysPending
@@ -56,6 +65,8 @@ class RefusalRules(NamedTuple):
     view: SchedulerView
     closed: SchedulerView
     predecessors: Mapping[api.TaskId, api.Task]
+    #: As in `RoundChanges`.
+    displaced: Mapping[api.TaskId, tuple[api.NodeId, str]]
 
     def judge(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
         """Yield what follows for these tasks."""
@@ -122,12 +133,13 @@ class RefusalRules(NamedTuple):
         texts = "; ".join(refusal_texts(group, view.table, refusals, place).values())
         state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
         text = f"it waits for its {home.text} on {api.node_name(node)}, which {state}"
+        longest, is_there = None, old is None or old.node_id == home.node
         # A replica that the operator has sent to this node runs on until that takes it.
-        if refusals and (old is None or old.node_id == home.node):
-            if old and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
+        if refusals and (is_there or home.is_optional):
+            if old and is_there and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
                 yield _waits_for_data(group, task, "it waits for the place of the task that it replaces", PREDECESSOR)
                 return
-            longest = find_longest_wait(group.labels, home, node)
+            longest = find_longest_wait(group.labels, home, node, is_excluded=self._is_excluded(bound, refusals))
             if longest is not None and view.now < (end := api.after(created_at(task), longest)):
                 yield TriesLater(end)
                 text += f", for at most {api.format_duration(longest)}"
@@ -138,11 +150,22 @@ class RefusalRules(NamedTuple):
             yield bound._replace(reason=text if refusals else "")
             yield Claim(task, to_held_group(view, group), place, "joint")
             return
-        yield _waits_for_data(group, task, text)
+        is_blocked = longest is None and not will_take and _needs_operator(view, task, node, refusals)
+        yield _waits_for_data(group, task, text, DATA_BLOCKED if is_blocked else DATA)
         yield from self._find_stop(task, group, place)
         if old is None and is_large_enough(view, place, [task]) and all(each.kind != "node" for each in refusals):
             # The node may take it one day, so the room that other tasks free is kept for it.
             yield Claim(task, to_held_group(view, group), place, "held", is_borrowable=not will_take)
+
+    def _is_excluded(self, bound: DataReturn, refusals: Sequence[Refusals]) -> bool:
+        """Return whether the placement rules of the replica's service exclude the node with its data."""
+        if any(map(_is_node_rule, refusals)):
+            return True
+        if not any(map(_is_task_rule, refusals)):
+            return False
+        # Replicas leave a node one by one, so that as many stay as the limit allows.
+        others = (task for task in self.view.snapshot.tasks_of(bound.task.service_id) if task.id != bound.task.id)
+        return not any(self.displaced[task.id][0] == bound.home.node for task in others if task.id in self.displaced)
 
     def _find_stop(self, task: api.Task, group: Group, place: int | None) -> Iterator[NeedsStop]:
         if task.id in self.predecessors and is_stop_first(task):
@@ -167,6 +190,29 @@ def find_tasks_to_stop(view: SchedulerView, blocked: Sequence[NeedsStop]) -> lis
 
 def _waits_for_data(group: Group, task: api.Task, text: str, cause: str = DATA) -> StaysPending:
     return StaysPending(group, [task], [api.Reason(DATA, text)], (api.Shortage(DATA, text, 0),), cause=cause)
+
+
+def _is_node_rule(refusal: Refusals) -> bool:
+    return refusal.kind == "node" and refusal.plugin not in (DRIVER, NETWORK)
+
+
+def _is_task_rule(refusal: Refusals) -> bool:
+    return refusal.kind == "apart" or refusal.plugin == MAX_REPLICAS
+
+
+def _needs_operator(view: SchedulerView, task: api.Task, node: api.Node, refusals: Sequence[Refusals]) -> bool:
+    """Return whether the node will refuse the task until somebody changes the node or a service."""
+    if node.spec.availability is not api.Availability.ACTIVE or any(map(_is_node_rule, refusals)):
+        return True
+    if not any(each.kind == "room" or _is_task_rule(each) for each in refusals):
+        return False
+    for other in filter(occupies_node, view.snapshot.tasks_on(node.id)):
+        service = view.snapshot.service(other.service_id)
+        if service is None or not is_active(other):
+            return False
+        if service.id != task.service_id and (is_updating(service) or may_finish(other)):
+            return False
+    return True
 
 
 def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -> bool:

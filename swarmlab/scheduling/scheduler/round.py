@@ -57,13 +57,13 @@ class SchedulingRound:
         tasks, backlog = self._list_tasks(pending, backlog)
         changes.end_tasks(tasks.ending)
         claims = Claims(changes, self._host)
-        steps = StepQueue(tasks, changes.view, self._host, claims.predecessors)
+        steps = StepQueue(tasks, changes, self._host, claims.predecessors)
         placer = StepPlacer(changes, self._host, deferred)
         for step in filter(placer.admit, steps):
             with claims.open_to(step) as closed:
                 unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
                 self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
-                rules = RefusalRules(step, changes.view, closed, claims.predecessors)
+                rules = RefusalRules(step, changes.view, closed, claims.predecessors, changes.displaced)
                 for each in filter(self._needs_reason, unplaced):
                     for outcome in rules.judge(each):
                         self._apply(outcome, pending, steps, claims)

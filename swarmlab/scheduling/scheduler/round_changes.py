@@ -328,7 +328,8 @@ class RoundChanges:
         changed = [
             (task, text, cause)
             for task, (text, cause) in zip(tasks, cycle(errors))
-            if task.status.err != text and (self._history is not None or not task.status.err)
+            if (task.status.err != text or (code and task.status.cause != cause))
+            and (self._history is not None or not task.status.err)
         ]
         for task, text, cause in changed:
             status = replace(task.status, timestamp=self._now, err=text, cause=cause)

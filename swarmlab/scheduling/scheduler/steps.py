@@ -12,13 +12,14 @@ from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
-from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.service_data import ServiceData
+from swarmlab.scheduling.facts.shared_volumes import group_by_volume
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
+from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
-from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Beginning of the id of a group whose only task returns to its data.
 RETURN_GROUP = f"{DATA}:"
@@ -29,6 +30,7 @@ class Stage(IntEnum):
 
     DATA = auto()  # A replica returns to its local data.
     GLOBAL = auto()  # Tasks that have their node already.
+    SHARING = auto()  # Tasks without data yet, if other pending services mount their volumes.
     VACATED = auto()  # A successor whose predecessor has stopped for it, so that nothing holds its place.
     EVICTED = auto()  # Successors that need another node, or new tasks with a higher priority.
     IN_PLACE = auto()  # One successor that may take the place of its predecessor.
@@ -62,33 +64,37 @@ class RoundStep(NamedTuple):
     nodes: Mapping[api.TaskId, api.NodeId] = {}
     #: These tasks may only get the node with their data.
     returns: Mapping[api.TaskId, DataReturn] = {}
+    #: Tasks that will follow to the same nodes, since they mount the same volumes.
+    followers: Sequence[TaskBatch] = ()
 
 
 class StepQueue:
     """Yields the steps of a round. `predecessors`: {successor: the task that still runs in its slot}."""
 
     def __init__(
-        self, tasks: RoundTasks, view: SchedulerView, host: Host, predecessors: Mapping[api.TaskId, api.Task]
+        self, tasks: RoundTasks, changes: RoundChanges, host: Host, predecessors: Mapping[api.TaskId, api.Task]
     ) -> None:
-        self._tasks, self._view, self._snapshot, self._host = tasks, view, view.snapshot, host
-        self._predecessors = predecessors
+        self._tasks, self._view, self._snapshot, self._host = tasks, changes.view, changes.view.snapshot, host
+        self._predecessors, self._placed = predecessors, changes.placed
         #: The unassigned tasks that no step has yet.
         self._rest = tasks.unassigned
         if host.hooks.queues:
             self._take(lambda batch: bool(job_of(batch.tasks[0])) or batch.tasks[0].job_iteration is not None)
         self._with_gang = {name for batch in self._rest if host.hooks.gangs for name in self._list_gang_tasks(batch)}
         #: The tasks that are bound to their data, and those of them for `Stage.JOINT`. A refusal may change both.
-        self.returns = {each.task.id: each for each in self._find_returns()}
+        self.returns: dict[api.TaskId, DataReturn] = {}
         self.joint: dict[api.TaskId, DataReturn] = {}
+        #: {id of a batch: `ServiceData.volumes`}
+        self._volumes: dict[str, Sequence[str]] = {}
 
     def __iter__(self) -> Iterator[RoundStep]:
         preassigned, smaller, larger = self._tasks.preassigned, set[str](), set[str]()
         if preassigned and self._view.has_rivals:
             fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
-        for each in sorted(self.returns.values(), key=self._rank_return, reverse=True):
-            yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
+        yield from self._return_to_data(self._rest, {})
         yield from (_to_confirmation(Stage.GLOBAL, batch) for batch in preassigned if batch.id not in larger)
+        yield from self._share_volumes()
         in_place, evicted = self._take_successors()
         joint = self._take_joint()
         yield from self._order_successors(in_place, self._split_evicted(evicted))
@@ -116,11 +122,40 @@ class StepQueue:
     def _find_gang(self, batch: TaskBatch) -> str:
         return self._host.gang(self._to_group(batch)) if self._host.hooks.gangs else ""
 
-    def _find_returns(self) -> Iterator[DataReturn]:
-        for batch in self._rest:
-            if data := ServiceData.of_task(self._snapshot, batch.tasks[0]):
+    def _return_to_data(
+        self, batches: Sequence[TaskBatch], assigned: Mapping[api.TaskId, api.NodeId]
+    ) -> Iterator[RoundStep]:
+        found: list[DataReturn] = []
+        for batch in batches:
+            if data := ServiceData.of_task(self._snapshot, batch.tasks[0], assigned):
+                self._volumes[batch.id] = data.volumes
                 homes = ((task, data.find_home(task.slot)) for task in batch.tasks)
-                yield from (DataReturn(task, home, task.id in self._with_gang) for task, home in homes if home)
+                found += (DataReturn(task, home, task.id in self._with_gang) for task, home in homes if home)
+        self.returns |= {each.task.id: each for each in found}
+        for each in sorted(found, key=self._rank_return, reverse=True):
+            yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
+
+    def _share_volumes(self) -> Iterator[RoundStep]:
+        """Yield services with common volumes one by one: the first is planned, and the others go where it went."""
+        if not self._volumes:
+            return
+        batches = {batch.id: batch for batch in self._rest if self._with_gang.isdisjoint(batch.names)}
+        order = sorted(filter(self._volumes.get, batches), key=lambda name: len(batches[name].tasks))
+        assigned, seen, taken = dict[api.TaskId, api.NodeId](), 0, set[str]()
+        for names in group_by_volume({name: self._volumes[name] for name in order}):
+            if len({batches[name].tasks[0].service_id for name in names}) == 1:
+                continue
+            taken.update(names)
+            queue = [batch for name in names if (batch := batches[name].without(self.returns)).tasks]
+            for at, batch in enumerate(queue, 1):
+                assigned.update(pair for each in self._placed[seen:] for pair in zip(*each, strict=True))
+                seen = len(self._placed)
+                yield from self._return_to_data([batch], assigned)
+                free = batch.without(self.returns)
+                parts = [free.to_part([task]) for task in free.tasks if task.id in self._tasks.successors]
+                parts.append(free.without(self._tasks.successors))
+                yield from (RoundStep(Stage.SHARING, [part], followers=queue[at:]) for part in parts if part.tasks)
+        self._take(lambda batch: batch.id in taken)
 
     def _rank_return(self, each: DataReturn) -> tuple[int, ...]:
         """Return a key that is largest for the replica that was on its node last. It gets back its place there."""

@@ -219,3 +219,15 @@ async def test_a_digest_follows_its_tag_also_where_none_would_be_added():
 )
 def test_only_the_new_policy_always_removes_a_digest_of_a_deployment(capsys, spec, before, image, warns):
     assert (image_in(with_pull_policy(spec, a_spec(pull=before))), bool(capsys.readouterr().err)) == (image, warns)
+
+
+async def test_only_a_change_of_replicas_needs_no_registry(engine, capsys):
+    present = {"web": api.Service(spec=pin(docker_form(a_spec())))}
+    scaled, changed = (replace(spec, replicated=api.ReplicatedService(3)) for spec in (a_spec(), a_spec(env=("A=1",))))
+    engine.refusals = [DockerError(404, "down")] * 9
+    [found] = await to_deployed_specs(FakeClient(), [scaled], present, None)
+    assert (image_in(found), found.replicated.replicas) == (f"{TAG}@{OLD}", 3)
+    assert f"no digest for {TAG}; service web keeps its digest" in capsys.readouterr().err
+    for specs in [a_spec()], [changed], [scaled, a_spec(name="new")]:
+        with pytest.raises(CommandError, match="nothing was changed"):
+            await to_deployed_specs(FakeClient(), specs, present, None)

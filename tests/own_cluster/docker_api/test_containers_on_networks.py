@@ -1,6 +1,7 @@
 """Containers that users start beside services, on a real Engine. Clients see one network, not two."""
 
 import json
+import os
 import re
 from pathlib import Path
 from typing import Any
@@ -70,25 +71,24 @@ async def test_a_shell_beside_a_service(tmp_path, engine_at):
         assert not any(name.startswith(f"back.{network['Id']}") for name in names)
 
 
-async def test_unused_networks_of_both_are_pruned(tmp_path):
-    """The Engine keeps those that stand for networks of the swarm, which are removed by their own rules."""
-    engine = MockEngine()
-    async with (
-        engine.on_socket(tmp_path / "engine.sock"),
-        docker_node(tmp_path / "node", engine=tmp_path / "engine.sock") as (_, docker),
-    ):
-        assert await docker("POST", "/networks/prune") == (200, {"NetworksDeleted": None})
+async def test_unused_networks_of_both_are_pruned(tmp_path, engine_at):
+    """The Engine keeps those that the filter protects, and those that stand for networks of the swarm."""
+    path, own = Path(engine_at.removeprefix("unix://")), f"prune{os.getpid()}"
+    networks = {f"{own}-local": {}, f"{own}-kept": {"keep": ""}, f"{own}-of-swarm": {"swarmlab.cluster": "c"}}
+    async with docker_node(tmp_path, engine=path) as (_, docker), docker_client(path) as engine:
+        filters = {"filters": json.dumps({"label": [own], "label!": ["keep"]})}
+        assert await docker("POST", "/networks/prune", params=filters) == (200, {"NetworksDeleted": None})
         await docker("POST", "/swarm/init", {})
-        await docker("POST", "/networks/create", {"Name": "old", "Driver": "overlay"})
-        engine.pruned = ["local"]
-        filters = json.dumps({"label!": ["keep"]})
-        assert await docker("POST", "/networks/prune", params={"filters": filters}) == (
-            200,
-            {"NetworksDeleted": ["local", "old"]},
-        )
-    assert json.loads(engine.requested("/networks/prune")[-1].query["filters"]) == {
-        "label!": ["keep", "swarmlab.cluster"]
-    }
+        await docker("POST", "/networks/create", {"Name": "old", "Driver": "overlay", "Labels": {own: ""}})
+        try:
+            for name, labels in networks.items():
+                await engine("POST", "/networks/create", {"Name": name, "Labels": {own: "", **labels}})
+            pruned = await docker("POST", "/networks/prune", params=filters)
+            left = {one["Name"] for one in await engine_networks(path)}.intersection(networks)
+        finally:
+            for name in networks:
+                await engine("DELETE", f"/networks/{name}")
+    assert (pruned, left) == ((200, {"NetworksDeleted": [f"{own}-local", "old"]}), {f"{own}-kept", f"{own}-of-swarm"})
 
 
 async def test_the_last_containers_without_tasks(tmp_path):

@@ -27,6 +27,7 @@ from executor_harness import (
 from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
+from swarmlab import api
 from swarmlab.api import (
     ContainerStatus,
     Driver,
@@ -417,6 +418,14 @@ async def test_a_task_that_ends_before_it_is_healthy_fails_its_start(live: LiveE
     error = failed(await live.do(START, task))
     assert str(error) == "ended before it was healthy (9)"
     assert error.exit_code == 9
+
+
+@pytest.mark.parametrize(("condition", "code", "succeeds"), [("NONE", 0, True), ("NONE", 1, False), ("ANY", 0, False)])
+async def test_a_one_shot_task_may_finish_before_it_is_healthy(live, condition, code, succeeds):
+    task = live.task(f"exit {code}", healthcheck=HealthConfig(test=("CMD-SHELL", "exit 1"), interval=span(60)))
+    task = replace(task, spec=replace(task.spec, restart=api.RestartPolicy(condition=api.RestartCondition[condition])))
+    await live.do(PREPARE, task)
+    assert ((await live.do(START, task)).error is None) == succeeds
 
 
 async def test_a_task_that_turns_unhealthy_is_stopped(live: LiveExecutorHarness) -> None:

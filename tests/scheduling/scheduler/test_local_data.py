@@ -107,6 +107,10 @@ def by_age(slot):
         ([], ""),
         ([earlier("a")], "a"),
         ([earlier("a"), earlier("b", S.STARTING)], "ba"),
+        ([earlier("a", S.STARTING, is_live=True)], ""),
+        ([earlier("a", S.COMPLETE)], "a"),
+        ([replace(earlier("a"), status=api.TaskStatus(state=S.FAILED, cause=api.PendingCause("start-refused")))], ""),
+        ([replace(earlier("a"), status=api.TaskStatus(state=S.FAILED, err="starting container failed: no port"))], ""),
         ([earlier("a"), earlier("b", mount=a_volume("other"))], "a"),
         *(([earlier("a"), earlier("b", state)], "a") for state in (S.PREPARING, S.READY, S.REJECTED, S.SHUTDOWN)),
         ([earlier("a"), earlier("b", S.FAILED, **{MOVE_FROM: "t"})], "a"),
@@ -149,9 +153,9 @@ def find_result(harness):
     [
         (ROWS, "", "never"),
         (ROWS, "0s", "unless time helps"),
-        (api.Mount(source="/srv/rows"), "", "if the node is away"),
+        (api.Mount(source="/srv/rows"), "", "if the node is away or excluded"),
         (api.Mount(source="/srv/rows"), "true", "never"),
-        (a_volume("rows", o="bind", device="/srv/rows"), "", "if the node is away"),
+        (a_volume("rows", o="bind", device="/srv/rows"), "", "if the node is away or excluded"),
     ],
 )
 def test_when_a_replica_leaves_its_data(state, mount, label, leaves):
@@ -165,7 +169,11 @@ def test_when_a_replica_leaves_its_data(state, mount, label, leaves):
         harness = SchedulerHarness([*nodes, service, *held, *returning(service)], host=host)
         is_away = state is api.NodeState.DOWN or availability is api.Availability.DRAIN
         is_refused = is_away or availability is api.Availability.PAUSE or holder is S.RUNNING or not is_allowed
-        if {"never": False, "if the node is away": is_away, "unless time helps": is_refused}[leaves]:
+        if {
+            "never": False,
+            "if the node is away or excluded": is_away or not is_allowed,
+            "unless time helps": is_refused,
+        }[leaves]:
             wanted = "another", ["home"]
         else:
             wanted = "home" if state is api.NodeState.READY and holder is None and not is_refused else "waits", []

@@ -3,7 +3,6 @@
 import difflib
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
 from pathlib import PurePosixPath
 
 from msgspec.structs import replace
@@ -12,6 +11,7 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE, SIMULATED_LABEL
 from swarmlab.api.quantities import format_bytes, format_cpus
+from swarmlab.control_plane.manager.controlapi.data_warnings import find_data_warnings
 from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import OWN, WHOLE, Term, affinity_terms, families, format_term
@@ -31,19 +31,12 @@ from swarmlab.scheduling.facts.constraint import (
     Constraint,
     Constraints,
     canonical_key,
-    meets_constraints,
     node_attribute,
 )
 from swarmlab.scheduling.facts.data_nodes import (
-    describe_unready,
-    find_binding_data,
-    find_longest_wait,
-    name_on_node,
-    read_shared_storage,
+    follows_docker,
 )
 from swarmlab.scheduling.facts.mounts import find_engine_socket
-from swarmlab.scheduling.facts.replica_data import ServiceData
-from swarmlab.scheduling.facts.task_states import is_live, may_be_running, reservations
 from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.settings import SERVICE_SETTINGS
 
@@ -51,8 +44,6 @@ from swarmlab.settings import SERVICE_SETTINGS
 _SECRETS = PurePosixPath("/run/secrets")
 #: The Docker API of a node process with the default state directory.
 _DOCKER_SOCKET = "/var/lib/swarmlab/docker.sock"
-#: Most replicas of one service whose wait for their data is named.
-_MOST_WAITS = 5
 #: Values of a setting that change nothing. Docker clients send them, too.
 _EMPTY: Sequence[object] = (0, -1, "", (), {}, None, api.Privileges())
 
@@ -77,8 +68,8 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
             found += _preference_warnings(descriptor, nodes)
     if spec.task.resources is not None and spec.task.resources.reservations is not None:
         found += _reservation_warnings(spec.task.resources.reservations, nodes)
-    found += _order_warnings(spec, nodes)
-    found += _data_warnings(spec, view)
+    found += _order_warnings(spec, view)
+    found += find_data_warnings(spec, view)
     found += _process_warnings(spec, nodes)
     found += _network_warnings(spec, view)
     if wrong := find_wrong_socket(spec, nodes, docker_socket):
@@ -110,63 +101,6 @@ def _simulation_warnings(nodes: Sequence[api.Node]) -> Iterator[str]:
     for node in nodes:
         if node.status.state is api.NodeState.READY and (why := engine_labels(node).get(SIMULATED_LABEL)):
             yield f"tasks are simulated, so nothing runs: {why}"
-
-
-def _data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
-    if api.update_config(spec).order == api.UpdateOrder.START_FIRST and (
-        data := find_binding_data(spec, read_shared_storage(view))
-    ):
-        name = name_on_node(min(data), spec.annotations.name)
-        yield f"with the order start-first, two tasks write to {name} at once; a database needs stop-first"
-    service = view.by_name(api.Service, spec.annotations.name) or api.Service(spec=spec)
-    bound = ServiceData(view, service, spec)
-    if other := bound.find_other_user():
-        volume, user, home = other
-        if any(
-            node.id != home and api.node_takes_tasks(node) and meets_constraints(spec.task, node)
-            for node in view.nodes()
-        ):
-            [name] = (api.node_name(node) for node in view.nodes() if node.id == home)
-            yield (
-                f"{user} has the volume {volume} on {name}, and {spec.annotations.name} gets an empty one on any other "
-                f"node; the constraint node.hostname=={name} keeps it with that data"
-            )
-    if not bound.sources or spec.replicated is None:
-        return
-    slots = sorted({task.slot for task in view.tasks_of(service.id) if is_live(task)})
-    slots += sorted(set(range(1, spec.replicated.replicas + 1)).difference(slots))
-    waits = (_find_wait(view, service, spec, bound, slot) for slot in slots[: spec.replicated.replicas])
-    yield from islice(filter(None, waits), _MOST_WAITS)
-
-
-def _find_wait(view: Snapshot, service: api.Service, spec: api.ServiceSpec, bound: ServiceData, slot: int) -> str:
-    """Return why a new task of the slot would wait for the node with its data; empty if it would not."""
-    home, name = bound.find_home(slot), spec.annotations.name
-    node = view.node(home.node) if home is not None else None
-    if home is None or node is None or find_longest_wait(spec.annotations.labels, home, node) == 0:
-        return ""
-    if unready := describe_unready(node):
-        why = f"is {unready}"
-    elif not meets_constraints(spec.task, node):
-        why = "does not meet the constraints"
-    elif not _has_room(view, node, (service.id, slot), reservations(spec.task)):
-        why = "has too little room"
-    else:
-        return ""
-    return (
-        f"a new task of {name}.{slot} waits for its {home.text} on {api.node_name(node)}, which {why}; "
-        f"'swarmlab service update --data-node {slot}=NODE {name}' names another node"
-    )
-
-
-def _has_room(view: Snapshot, node: api.Node, slot: tuple[api.ServiceId, int], wanted: api.Resources) -> bool:
-    """Return whether the node has the CPUs and the memory, beside the tasks of other slots."""
-    total = (node.description.resources if node.description is not None else None) or api.Resources()
-    tasks = (task for task in view.tasks_on(node.id) if is_live(task) and may_be_running(view, task))
-    taken = [reservations(task.spec) for task in tasks if (task.service_id, task.slot) != slot]
-    cpus, memory = sum(each.nano_cpus for each in taken), sum(each.memory_bytes for each in taken)
-    lacks_cpus = wanted.nano_cpus > max(total.nano_cpus - cpus, 0)
-    return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
@@ -344,7 +278,7 @@ def _reservation_warnings(wanted: api.Resources, nodes: Sequence[api.Node]) -> I
         yield "reservation: every part of it fits on some node, but no node can hold all of it"
 
 
-def _order_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
+def _order_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     """Yield a warning if a start-first update needs a host port that the old tasks hold on all nodes."""
     ports = [
         f"{port.published_port}/{port.protocol.name.lower()}"
@@ -352,8 +286,11 @@ def _order_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterato
         if port.publish_mode == api.PublishMode.HOST and port.published_port
     ]
     replicas = spec.replicated.replicas if spec.replicated is not None else 0
-    everywhere = spec.global_ is not None or replicas >= len(nodes) > 0
-    if ports and everywhere and spec.update is not None and spec.update.order == api.UpdateOrder.START_FIRST:
+    if not ports or api.update_config(spec).order != api.UpdateOrder.START_FIRST:
+        return
+    if spec.global_ is not None and not follows_docker(view):
+        yield f"update order start-first: updates are stop-first, since old tasks hold host port {', '.join(ports)}"
+    elif spec.global_ is not None or replicas >= len(view.nodes()) > 0:
         yield (
             f"update order start-first: updates cannot end, because the old tasks hold host port {', '.join(ports)} on "
             "all nodes until new ones run; use stop-first"

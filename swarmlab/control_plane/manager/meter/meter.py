@@ -15,7 +15,7 @@ from swarmlab.framework.metrics.registry import Distribution, Labels, MetricRegi
 from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
-from swarmlab.scheduling.facts.replica_data import ServiceData
+from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.scheduler import Scheduler

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.defaults import may_finish
 from swarmlab.api.objects import task_name
 from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.edges.docker.address import EngineAddress
@@ -298,6 +299,8 @@ class DockerController:
                 return
             if not _is_running(inspected):
                 code = inspected["State"].get("ExitCode") or 0
+                if code == 0 and may_finish(self._task):
+                    return
                 raise api.ExecutorError(f"ended before it was healthy ({code})", exit_code=code)
             await self._check_health(inspected)
             await self._watch.wait_changed(version, INSPECT_SECONDS[self._watch.is_connected])

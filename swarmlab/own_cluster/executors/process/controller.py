@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.defaults import may_finish
 from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.edges.directories import PASSABLE, create_directory
 from swarmlab.own_cluster.executors.container_spec import container_of
@@ -54,7 +55,7 @@ class ProcessController:
             launch = self._launch(process, process.record.ports)
             health = parse_health_check(container_of(self._task).healthcheck)
             await self._processes.start(self._task.id, launch, health, self._stop())
-        await process.wait_started()
+        await process.wait_started(may_finish=may_finish(self._task))
 
     async def wait(self) -> None:
         process = self._process

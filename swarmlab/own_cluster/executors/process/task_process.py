@@ -134,14 +134,16 @@ class TaskProcess:
         self._exited.set_result(code)
         self._finish_start()
 
-    async def wait_started(self) -> None:
-        """Wait until the process is healthy. If it ended before that: a final `ExecutorError`."""
+    async def wait_started(self, *, may_finish: bool) -> None:
+        """Wait until the process is healthy, or has finished if it may. Any other end is a final `ExecutorError`."""
         if self._started_or_exited is None:
             return
         await asyncio.shield(self._started_or_exited)
         if self._exited is not None and self._exited.done() and not self._was_healthy:
             code = self._exited.result()
             why = self.record.unhealthy if self.record is not None else ""
+            if code == 0 and may_finish and not why:
+                return
             raise api.ExecutorError(
                 f"unhealthy: {why}" if why else f"ended before it was healthy ({code})", exit_code=code
             )

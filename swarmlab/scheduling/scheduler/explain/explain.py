@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.plugin import Group, Ints, Proof, Refusals
-from swarmlab.scheduling.facts.data_nodes import describe_ways_out
+from swarmlab.scheduling.facts.data_nodes import list_remedies
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import is_pod
@@ -234,7 +234,7 @@ def _explain_pending(
     if waits_for_data(task):
         return replace(
             _to_explanation(task, "forbidden", task.status.err),
-            suggestions=describe_ways_out(task.service_annotations.name, task.slot, read_cause(task).code),
+            suggestions=list_remedies(task),
         )
     group = view.register_group(to_group(f"explain:{task.id}", task, service, 1))
     old = view.snapshot.task(api.TaskId(task.annotations.labels.get(REPLACES, "")))

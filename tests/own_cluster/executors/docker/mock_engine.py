@@ -57,7 +57,6 @@ class MockEngine:
         #: {name: the request that created it}
         self.networks: dict[str, dict[str, Any]] = {}
         #: Names of the networks in the answer to `prune`.
-        self.pruned: list[str] | None = None
         #: Answer to each list of containers.
         self.listed: list[dict[str, Any]] = []
 
@@ -135,8 +134,6 @@ class MockEngine:
             case ["networks", "create"]:
                 self.networks[request.body["Name"]] = request.body | {"Id": f"id of {request.body['Name']}"}
                 return web.json_response({"Id": f"id of {request.body['Name']}", "Warning": ""}, status=201)
-            case ["networks", "prune"]:
-                return web.json_response({"NetworksDeleted": self.pruned})
             case ["networks", "bridge"] if self.started:
                 return web.json_response({"Created": self.started})
             case ["networks", name, *_]:

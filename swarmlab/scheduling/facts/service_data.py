@@ -1,0 +1,220 @@
+"""The node to which each replica of a service is bound: by its own data, or by a volume of another service."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, lru_cache
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.framework.store.snapshot import ObjectTable
+from swarmlab.scheduling.facts.constraint import meets_constraints
+from swarmlab.scheduling.facts.data_nodes import (
+    DataHome,
+    find_binding_data,
+    find_common_volume,
+    find_lasting_data,
+    read_shared_storage,
+    remembers_data,
+)
+from swarmlab.scheduling.facts.mounts import find_mounted_data
+from swarmlab.scheduling.facts.replica_data import ReplicaData, load_replica_data, to_replica_data
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, list_volume_users
+from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, is_live, may_be_running, tasks_at
+
+
+class _RecordIndex:
+    """All records of one version of the store."""
+
+    def __init__(self, resources: ObjectTable[api.Resource]) -> None:
+        self.by_source: dict[str, list[ReplicaData]] = {}
+        #: The names of services are in lower case.
+        self.by_service: dict[str, list[ReplicaData]] = {}
+        for record in filter(None, map(to_replica_data, resources.rows())):
+            self.by_service.setdefault(record.service.lower(), []).append(record)
+            for source in record.nodes:
+                self.by_source.setdefault(source, []).append(record)
+
+
+_index_records = lru_cache(1)(_RecordIndex)
+
+
+class ServiceData:
+    """The local data of the replicas of one service, in one view. `spec`: the spec of the service, or a new one."""
+
+    def __init__(self, view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> None:
+        self._view, self._service, self._spec = view, service, spec
+        self._assigned: Mapping[api.TaskId, api.NodeId] = {}
+        self.name = spec.annotations.name
+        #: As from `find_binding_data`; empty if the replicas may run anywhere.
+        self.sources: Mapping[str, bool] = {}
+        mounts = [mount for mount in find_mounted_data(spec.task) if mount.is_local]
+        if mounts and remembers_data(view, spec):
+            written = set() if all(mount.is_writable for mount in mounts) else self._find_written()
+            self.sources = find_binding_data(spec, read_shared_storage(view), written)
+
+    @classmethod
+    def of_task(
+        cls, view: Snapshot, task: api.Task, assigned: Mapping[api.TaskId, api.NodeId] | None = None
+    ) -> "ServiceData | None":
+        """Return the data for the spec of a task; None if it has no mounts or no service.
+
+        `assigned`: the nodes that a scheduling round has chosen since the view.
+        """
+        container = task.spec.container
+        service = view.service(task.service_id) if container is not None and container.mounts else None
+        if service is None:
+            return None
+        data = cls(view, service, replace(service.spec, task=task.spec))
+        data._assigned = assigned or {}
+        return data
+
+    def _find_written(self) -> set[str]:
+        """Return what its own replicas have written, and its volumes to which any service writes."""
+        written = {source for record in self._records for source in record.nodes}
+        for volume in find_named_volumes(self._spec.task):
+            users = list_volume_users(self._view, volume, self.name)
+            if self._list_writers(volume) or any(find_named_volumes(each.spec.task)[volume] for each in users):
+                written.add(volume)
+        return written
+
+    def _list_writers(self, source: str) -> Sequence[ReplicaData]:
+        return _index_records(self._view.table(api.Resource)).by_source.get(source, ())
+
+    @cached_property
+    def volumes(self) -> Sequence[str]:
+        """The part of `sources` that other services can mount, too."""
+        return [name for name, is_certain in self.sources.items() if is_certain and "{{" not in name]
+
+    @cached_property
+    def _records(self) -> Sequence[ReplicaData]:
+        return _index_records(self._view.table(api.Resource)).by_service.get(api.name_of(self._service).lower(), ())
+
+    @cached_property
+    def slots(self) -> Collection[int]:
+        """The slots whose data is on a node, also those that a scaling has removed."""
+        homes = ((each.slot, each.find_home(self.sources)) for each in (self._records if self.sources else ()))
+        return {slot for slot, home in homes if home is not None and self._view.node(home.node) is not None}
+
+    def find_home(self, slot: int) -> DataHome | None:
+        """Return where the data of the replica lies; None if it has none yet. The node may be gone."""
+        if not self.sources:
+            return None
+        record = load_replica_data(self._view, self._service, slot)
+        home = record.find_home(self.sources)
+        if home is not None and self._view.node(home.node) is not None:
+            return home if home.is_certain else self._copies.get(home.node, home)
+        if unreported := self._find_unreported(record):
+            return unreported
+        if joined := self._joined.get(slot):
+            return joined._replace(is_optional=home is not None)  # Its data was given up, so it waits for no other.
+        return home or self._inherited.get(slot)
+
+    def _list_placed(self, service: api.Service, volume: str) -> Iterator[api.NodeId]:
+        for task in sorted(filter(is_live, self._view.tasks_of(service.id)), key=age_key):
+            node = task.node_id or self._assigned.get(task.id)
+            if node and volume in find_named_volumes(task.spec):
+                yield node
+
+    @cached_property
+    def _copies(self) -> Mapping[api.NodeId, DataHome]:
+        """The nodes that the constraints allow and on which other services use its volumes, the best first."""
+        found: dict[api.NodeId, list[DataHome]] = {}
+        for volume in self.volumes:
+            for node in map(self._view.node, self._locate(volume)):
+                if node is not None and meets_constraints(self._spec.task, node):
+                    found.setdefault(node.id, []).append(
+                        DataHome(node.id, volume, is_certain=True, service=self.name, slot=0)
+                    )
+        best = sorted(found, key=lambda node: (-len(found[node]), not api.node_takes_tasks(self._view.node(node))))
+        return {node: found[node][0] for node in best}
+
+    def _locate(self, volume: str) -> Iterable[api.NodeId]:
+        """Return the nodes on which other services write the volume; if there are none, those of its readers."""
+        view, nodes, readers = self._view, list[api.NodeId](), list[api.NodeId]()
+        for record in sorted(self._list_writers(volume), key=lambda each: (each.slot, each.since, each.service)):
+            if (owner := view.by_name(api.Service, record.service)) and owner.id != self._service.id:
+                nodes.append(record.nodes[volume][0])
+        for user in list_volume_users(view, volume, self.name):
+            placed = [*self._list_placed(user, volume)]
+            # A global service on many nodes says nothing about where the data is.
+            if not api.mode_of(user.spec).is_global or len(set(placed)) == 1:
+                ready = (node for node in placed if api.node_takes_tasks(view.node(node)))
+                (nodes if find_named_volumes(user.spec.task)[volume] else readers).extend(ready)
+        return dict.fromkeys([*filter(view.node, nodes)] or readers)
+
+    @cached_property
+    def _joined(self) -> Mapping[int, DataHome]:
+        """One of `_copies` for each replica without data of its own, as far as there are enough."""
+        if not self._copies:
+            return {}
+        live = sorted(filter(is_live, self._view.tasks_of(self._service.id)), key=age_key)
+        nodes = {task.slot: node for task in live if (node := task.node_id or self._assigned.get(task.id))}
+        nodes |= {slot: node for slot, node in self.common_nodes.items() if slot in self.slots}
+        joined = {slot: self._copies[node] for slot, node in nodes.items() if node in self._copies}
+        taken = set(nodes.values())
+        free = (home for node, home in self._copies.items() if node not in taken)
+        pending = {task.slot for task in live if not task.node_id} if live else {1}
+        return joined | dict(zip(sorted(pending.difference(joined, self.slots)), free, strict=False))
+
+    def _find_unreported(self, record: ReplicaData) -> DataHome | None:
+        """Return the node of a task that may have started, although its node has not reported that yet."""
+        for task in reversed(tasks_at(self._view, SlotKey(self._service.id, record.slot))):
+            if created_at(task) > record.since and may_be_running(self._view, task):
+                nodes = dict.fromkeys(find_lasting_data(task.spec), (task.node_id,))
+                return replace(record, nodes=nodes).find_home(self.sources)
+        return None
+
+    def is_misplaced(self, task: api.Task) -> bool:
+        """Return whether the operator has named another node for the data of the task, since it got its node."""
+        if not self.sources or not task.node_id:
+            return False
+        record = load_replica_data(self._view, self._service, task.slot)
+        home = record.find_home(self.sources)
+        if home is None or created_at(task) > record.since or home.source not in find_lasting_data(task.spec):
+            return False
+        return home.node != task.node_id and self._view.node(home.node) is not None
+
+    @cached_property
+    def common_volume(self) -> str:
+        """As from `find_common_volume`."""
+        return find_common_volume(self.sources)
+
+    @cached_property
+    def may_meet(self) -> bool:
+        """Whether two replicas would use one volume, if they met on a node."""
+        replicas = self._spec.replicated.replicas if self._spec.replicated is not None else 0
+        return bool(self.common_volume) and (replicas > 1 or len(self.common_nodes) > 1)
+
+    @cached_property
+    def common_nodes(self) -> Mapping[int, api.NodeId]:
+        """{slot: the node with its data in `common_volume`}, also of slots that a scaling has removed."""
+        volume = self.common_volume
+        return {each.slot: each.nodes[volume][0] for each in self._records if volume in each.nodes}
+
+    def is_used_together(self) -> bool:
+        """Return whether some replicas use `common_volume` on one node, as those of a web server may."""
+        slots = {task.slot for task in self._view.tasks_of(self._service.id) if is_live(task)}
+        nodes = [node for slot in slots if (node := self.common_nodes.get(slot))]
+        return len(set(nodes)) < len(nodes)
+
+    @cached_property
+    def _inherited(self) -> Mapping[int, DataHome]:
+        """By slot, the volume of that name which a removed service has left on a node that the constraints allow."""
+        found: dict[int, DataHome] = {}
+        for source in (name for name, is_certain in self.sources.items() if is_certain and ".Service." not in name):
+            left: list[ReplicaData] = []
+            in_use: set[api.NodeId] = set()
+            for record in self._list_writers(source):
+                if self._view.by_name(api.Service, record.service) is None:
+                    left.append(record)
+                elif ".Task.Slot" not in source:
+                    in_use.add(record.nodes[source][0])
+            # One that the keeper has not marked yet was removed last.
+            left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
+            for record in left:
+                node = self._view.node(record.nodes[source][0])
+                if node is not None and node.id not in in_use and meets_constraints(self._spec.task, node):
+                    home = DataHome(node.id, source, is_certain=True, service=record.service, slot=record.slot)
+                    found.setdefault(record.slot, home)
+        return found

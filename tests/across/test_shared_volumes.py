@@ -1,0 +1,129 @@
+"""Services that mount one named volume run on one node, or their deployment warns."""
+
+import json
+
+import pytest
+
+pytestmark = pytest.mark.quick
+
+VOLUME = "--mount src=rows,dst=/data"
+SPLIT = "mount the volume rows, and each node has its own copy"
+
+
+def a_service(*volumes, on="", cpus=0, **deploy):
+    deploy |= {"placement": {"constraints": [f"node.hostname{on}"]}} if on else {}
+    deploy |= {"resources": {"reservations": {"cpus": str(cpus)}}} if cpus else {}
+    mounts = [f"{name[0]}:/{name}" for name in volumes]
+    return {"image": "box", "volumes": mounts, "deploy": deploy}
+
+
+@pytest.fixture
+def deploy(tmp_path):
+    def run(cluster, *services):
+        stack = {"services": dict(zip("abc", services, strict=False)), "volumes": {"v": {}, "w": {}}}
+        (tmp_path / "stack.yml").write_text(json.dumps(stack))
+        result = cluster.run(f"stack deploy -c {tmp_path}/stack.yml s")
+        assert result.code == 0, result.err
+        return result, [cluster.running(f"s_{name}") for name in stack["services"]]
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "services",
+    [
+        [a_service("v"), a_service("v")],
+        [a_service("v:ro"), a_service("v")],
+        [a_service("v"), a_service("v:ro", on="==w2")],
+        [a_service("v", on="!=w1"), a_service("v", on="!=w2")],
+        [a_service("v", on="!=w3"), a_service("v", on="!=w2")],
+        [a_service("v"), a_service("w"), a_service("v", "w")],
+        [a_service("v", replicas=2), a_service("v:ro", replicas=2)],
+        [a_service("v"), a_service("v", on="==w3", mode="global")],
+    ],
+)
+def test_a_stack_starts_together_and_stays_so(swarm, deploy, services):
+    cluster = swarm()
+    result, nodes = deploy(cluster, *services)
+    assert (result.err, nodes) == ("", [nodes[0]] * len(services))
+    assert len(nodes[0]) == services[0]["deploy"].get("replicas", 1)
+    assert deploy(cluster, *({**each, "image": "new"} for each in services))[1] == nodes
+    cluster.type("stack rm s")
+    assert deploy(cluster, *services)[1] == nodes
+
+
+def test_the_most_constrained_service_is_created_first(swarm, deploy):
+    result, _ = deploy(swarm(), a_service("v"), a_service(), a_service("v", on="==w2"))
+    assert [line[-1] for line in result.lines if "service" in line] == ["c", "a", "b"]
+
+
+def test_the_first_service_leaves_capacity_for_the_others(swarm, deploy):
+    cluster = swarm("--strategy binpack", workers=2)
+    cluster.type("service create --name old --reserve-cpu 2 --constraint node.hostname==w1 box")
+    assert deploy(cluster, a_service("v", cpus=2), a_service("v", cpus=2))[1] == [{"w2": 1}] * 2
+
+
+def test_an_update_that_adds_the_volume_joins_the_services(swarm, deploy):
+    cluster = swarm()
+    first, second = deploy(cluster, a_service(), a_service())[1]
+    assert first != second
+    first, second = deploy(cluster, a_service("v"), a_service("v"))[1]
+    assert first == second != {}
+
+
+def test_services_that_only_read_are_free(swarm, deploy):
+    result, (first, second) = deploy(swarm(), a_service("v:ro"), a_service("v:ro", replicas=2))
+    assert (result.err, len({*first, *second})) == ("", 3)
+
+
+def test_a_service_that_fits_nowhere_holds_up_no_other(swarm, deploy):
+    assert [len(each) for each in deploy(swarm(), a_service("v", cpus=9), a_service("v"))[1]] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("flags", "nodes", "warning"),
+    [
+        ("", ["w1"], ""),
+        (",readonly", ["w1"], ""),
+        (" --mode global", ["w1", "w2", "w3"], ""),
+        (" --replicas 0", [], ""),
+        (" --constraint node.hostname==w2", ["w2"], "other (on w2) and db (on w1)"),
+        (" --constraint node.hostname==w2 --label swarmlab.rebalance.shared=rows", ["w2"], ""),
+        (" --constraint node.hostname!=w1 --mode global", ["w2", "w3"], "other (on w2, w3) and db (on w1)"),
+        (" --replicas 3", ["w1", "w2", "w3"], "other (on w1, w2, w3) and db (on w1)"),
+    ],
+)
+def test_a_later_service_joins_the_volume_or_warns(crowded, flags, nodes, warning):
+    cluster = crowded(VOLUME)
+    text = cluster.run(f"service create --name other {VOLUME}{flags} box").err
+    assert ([*cluster.running("other")], text.removeprefix("Warning: ").partition(f" {SPLIT}")[0]) == (nodes, warning)
+    assert (SPLIT in cluster.run("service update --force db").err) == ("w2" in nodes and flags != " --mode global")
+
+
+@pytest.mark.parametrize("flags", ["", ",readonly"])
+@pytest.mark.parametrize(
+    "lines", [["node rm --force w1"], ["service update --give-up-data 1 db", "service update --give-up-data 1 other"]]
+)
+def test_both_wait_for_the_volume_and_meet_again_without_it(crowded, flags, lines):
+    cluster = crowded(VOLUME)
+    cluster.type(f"service create --name other {VOLUME}{flags} box", "node drain w1")
+    assert cluster.pending("other") == cluster.pending("db") != []
+    for line in lines:
+        cluster.run(line)  # A reader follows by itself.
+    assert cluster.running("other") == cluster.running("db") != {}
+
+
+def test_a_reader_with_a_bind_mount_waits_for_the_volume(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type(
+        f"service create --name other {VOLUME},readonly --mount type=bind,src=/logs,dst=/logs box", "node drain w1"
+    )
+    assert cluster.pending("other") == cluster.pending("db") != []
+
+
+def test_a_reader_that_is_left_behind_is_named_and_follows_at_its_next_update(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type(f"service create --name other {VOLUME},readonly box")
+    assert SPLIT in cluster.run("service update --data-node 1=w2 db").err
+    assert (cluster.running("other"), cluster.run("service update --force other").err) == ({"w1": 1}, "")
+    assert cluster.running("other") == {"w2": 1}
