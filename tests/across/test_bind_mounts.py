@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.agent.exec import ControllerOperation
+from swarmlab.control_plane.agent.exec import ControllerOperation, StartRefused
 from swarmlab.control_plane.agent.task_machine import TaskMachine
 
 pytestmark = pytest.mark.quick
@@ -55,14 +55,14 @@ def test_a_volume_that_may_move_does_not_wait(swarm, flags, running):
     assert len(cluster.tasks("db")) == running
 
 
-@pytest.mark.parametrize(("code", "leaves"), [(None, True), (1, False)])
-def test_only_a_start_that_ran_binds_the_replica(swarm, monkeypatch, code, leaves):
+@pytest.mark.parametrize(("error", "leaves"), [(StartRefused, True), (api.ExecutorError, False)])
+def test_only_a_start_that_ran_binds_the_replica(swarm, monkeypatch, error, leaves):
     cluster, on_executed = swarm(workers=2), TaskMachine.on_executed
     first = cluster.view.by_name(api.Node, "w1").id
 
     def fail(machine, event, now):
         if machine.task.node_id == first and event.operation is ControllerOperation.START:
-            event = replace(event, error=api.ExecutorError("port is already allocated", exit_code=code))
+            event = replace(event, error=error("it has failed"))
         return on_executed(machine, event, now)
 
     monkeypatch.setattr(TaskMachine, "on_executed", fail)
@@ -70,3 +70,10 @@ def test_only_a_start_that_ran_binds_the_replica(swarm, monkeypatch, code, leave
     cluster.type("node update --availability active w2")
     cluster.pass_time("30s")
     assert cluster.running("db") == ({"w2": 1} if leaves else {})
+
+
+def test_the_rule_of_another_service_does_not_move_the_replica(crowded):
+    cluster = crowded(BIND)
+    rival = "service create --name rival --constraint node.hostname==w1 --label swarmlab.affinity.x=service!=db box"
+    cluster.type("service scale db=0", rival, "service scale db=1")
+    assert (cluster.running("db"), len(cluster.pending("db"))) == ({}, 1)

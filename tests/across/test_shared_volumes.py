@@ -77,7 +77,7 @@ def test_services_that_only_read_are_free(swarm, deploy):
 
 
 def test_a_service_that_fits_nowhere_holds_up_no_other(swarm, deploy):
-    assert [len(each) for each in deploy(swarm(), a_service("v", cpus=9), a_service("v"))[1]] == [0, 1]
+    assert [len(each) for each in deploy(swarm(), a_service("v", on="==w9"), a_service("v"))[1]] == [0, 1]
 
 
 @pytest.mark.parametrize(
@@ -127,3 +127,44 @@ def test_a_reader_that_is_left_behind_is_named_and_follows_at_its_next_update(cr
     assert SPLIT in cluster.run("service update --data-node 1=w2 db").err
     assert (cluster.running("other"), cluster.run("service update --force other").err) == ({"w1": 1}, "")
     assert cluster.running("other") == {"w2": 1}
+
+
+PORT = {"ports": [{"target": 80, "published": 80, "mode": "host"}]}
+
+
+@pytest.mark.parametrize(
+    "services",
+    [
+        [a_service("v"), a_service("v", labels={"swarmlab.affinity.x": "service!=s_a"})],
+        [a_service("v"), a_service("v", labels={"swarmlab.affinity.x": "service==s_c"}), a_service()],
+        [a_service("v", labels={"swarmlab.gang": "g"})] * 2,
+        [a_service("v") | PORT] * 2,
+        [a_service("v", cpus=3)] * 2,
+        [a_service("v", resources={"reservations": {"memory": "3G"}})] * 2,
+    ],
+)
+def test_services_that_cannot_follow_each_other_run_with_a_warning(swarm, deploy, services):
+    result, nodes = deploy(swarm("--plugin gang"), *services)
+    assert ("mount the volume s_v" in result.err, all(nodes)) == (True, True)
+
+
+def test_a_higher_priority_goes_first(swarm, deploy):
+    urgent = a_service(cpus=4, labels={"swarmlab.priority": "9"})
+    assert deploy(swarm(workers=1), a_service("v", cpus=1), a_service("v", cpus=1), urgent)[1] == [{}, {}, {"w1": 1}]
+
+
+def test_a_renamed_service_prefers_its_own_volume_to_a_shared_one(crowded):
+    cluster, logs = crowded(VOLUME), "--mount src=logs,dst=/logs"
+    cluster.type(f"service create --name other {logs} box", "service rm db")
+    assert "mount the volume logs" in cluster.run(f"service create --name renamed {VOLUME} {logs} box").err
+    assert cluster.running("renamed") == {"w1": 1}
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [("node drain w1", "stops, and waits"), ("node update --label-add a=b w1", "leaves its volume rows")],
+)
+def test_node_commands_name_a_reader(crowded, line, text):
+    cluster = crowded(VOLUME)
+    cluster.type(f"service create --name other {VOLUME},readonly --constraint node.labels.a!=b box")
+    assert f"other.1 {text}" in cluster.run(line).err

@@ -148,3 +148,9 @@ def test_doctor_does_not_blame_a_tag_that_was_rolled_back(crowded):
     cluster.model("db", "misspelled", prepare_fails=1)
     cluster.type("service update --image misspelled db", "service ls", "service rollback db", "node drain w1")
     assert "fail" not in cluster.run("doctor").out
+
+
+def test_a_gang_is_updated_and_scaled_at_once(swarm):
+    cluster = swarm("--plugin gang")
+    cluster.type("service create --name db --label swarmlab.gang=g v1", "service update --image v2 --replicas 2 db")
+    assert [task.spec.container.image for task in cluster.tasks("db")] == ["v2"] * 2

@@ -263,6 +263,13 @@ class VariedDataSearch(DataSearch):
     def draw_host(self):
         return draw_host(self.rng)
 
+    def _on_commit(self, event):
+        """Nodes keep their names and sizes, so a new constraint may replace a running task, but never reject it."""
+        super()._on_commit(event)
+        for change in (change for change in event.changes if isinstance(change.old, api.Task)):
+            states = change.old.status.state, change.object.status.state
+            assert states != (api.TaskState.RUNNING, api.TaskState.REJECTED), self.done
+
     def draw_spec(self, name, image):
         spec, rng = super().draw_spec(name, image), self.rng
         if image != "last" and rng.random() < 0.25:

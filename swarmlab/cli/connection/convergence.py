@@ -167,12 +167,25 @@ async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.T
     )
 
 
+async def service_deployed(
+    client: Client, service_id: api.ServiceId, stack: Sequence[api.ServiceId], *, rolled_back: bool
+) -> ConvergenceStatus:
+    """Return `service_converged`, with the blocked tasks of the service and of its stack, on which it may depend."""
+    look = await service_converged(client, service_id, rolled_back=rolled_back)
+    if look.done:
+        return look
+    wanted = api.Filters(
+        service_ids=tuple(stack) or (service_id,), desired_states=(api.TaskState.READY, api.TaskState.RUNNING)
+    )
+    return look._replace(blocked_tasks=await find_blocked(client, await client.list_tasks(wanted)))
+
+
 async def service_converged(
-    client: Client, service_id: api.ServiceId, *, rolled_back: bool = False, stack: Sequence[api.ServiceId] = ()
+    client: Client, service_id: api.ServiceId, *, rolled_back: bool = False
 ) -> ConvergenceStatus:
     """Return whether a service has all its tasks and no others, or whether a job is complete.
 
-    `rolled_back`: the caller waits for a rollback, so a rollback is no error. `stack`: all services that it waits for.
+    `rolled_back`: the caller waits for a rollback, so a rollback is no error.
 
     Raises:
         NotFound: The service was removed.
@@ -184,11 +197,10 @@ async def service_converged(
         raise api.NotFound(f"service {service_id} was removed in the meantime") from error
     name = api.name_of(service)
     _check_update(service, rolled_back=rolled_back)
-    listed = await client.list_tasks(api.Filters(service_ids=tuple(stack) or (service_id,)))
-    everything, blocked = [task for task in listed if task.service_id == service_id], await find_blocked(client, listed)
+    everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
     mode = api.mode_of(service.spec)
     if mode.is_job:
-        return _job(service, everything)._replace(blocked_tasks=blocked)
+        return _job(service, everything)
     fresh = await client.list_tasks(api.Filters(service_ids=(service_id,), up_to_date=True))
     wanted, alive = _wanted(service, mode, fresh)
     leaving = [task for task in everything if _is_leaving(task)]
@@ -209,7 +221,7 @@ async def service_converged(
     late = tuple(sorted(meant, key=lambda task: (task.slot, task.id)))
     if (status := service.update_status) and is_updating(service):
         text += f"; {status.message or status.state.name.lower().replace('_', ' ')}"
-        return ConvergenceStatus(False, text, late, blocked)
+        return ConvergenceStatus(False, text, late)
     ended = _not_replaced(fresh)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
@@ -224,7 +236,7 @@ async def service_converged(
             is_old, f"{name}: {len(ended)} ended with exit code 0" if ended else f"{name}: no node is suitable"
         )
     young = any(_age(task.status.timestamp) < _SETTLED for task in alive)
-    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late, blocked)
+    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late)
 
 
 def _find_previous(

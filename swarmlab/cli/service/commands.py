@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from swarmlab import api
 from swarmlab.api.mount_sources import find_written_sources
 from swarmlab.cli.connection.client import Client, connect, find_object, find_service, update_spec
-from swarmlab.cli.connection.convergence import service_converged, wait_for
+from swarmlab.cli.connection.convergence import service_deployed, wait_for
 from swarmlab.cli.objects import inspect, rm  # noqa: F401
 from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import scales, should_wait
@@ -58,7 +58,7 @@ async def wait_for_service(
     """If the options ask to wait, wait until the tasks run, and warn about published ports that are not open."""
     if not should_wait(options):
         return
-    await wait_for(client, options, service_converged, service_id, rolled_back=rolled_back, stack=stack)
+    await wait_for(client, options, service_deployed, service_id, stack, rolled_back=rolled_back)
     service = await client.get_service(service_id)
     if service.endpoint is not None and service.endpoint.ports:
         for text in port_hints(service, (), await client.list_nodes()):

@@ -81,10 +81,21 @@ async def order_by_data(
 
 
 async def _list_on_node(client: Client, node: api.Node) -> list[BoundReplica]:
+    """Return the replicas that have data on the node, and those that read a volume which others have written there."""
     resources = await client.list_resources()
-    if not any(each.kind == DATA_KIND for each in resources):
+    records = filter(None, map(to_replica_data, resources))
+    if not (written := {source for each in records for source, nodes in each.nodes.items() if nodes[0] == node.id}):
         return []
-    return [each for each in list_bound_replicas(await client.list_services(), resources) if each.home.node == node.id]
+    services, shared = {each.id: each for each in await client.list_services()}, _find_shared(resources)
+    bound = {each.record.name: each for each in list_bound_replicas(services.values(), resources)}
+    for task in filter(is_live, await client.list_tasks(api.Filters(node_ids=(node.id,)))):
+        if (service := services.get(task.service_id)) is not None:
+            volumes = {name: (node.id,) for name in find_named_volumes(task.spec) if name in written}
+            record = ReplicaData(api.name_of(service), task.slot, volumes)
+            own, home = bound.get(record.name), record.find_home(find_binding_data(service.spec, shared, volumes))
+            if home is not None and not (own and own.home.is_certain):
+                bound[record.name] = BoundReplica(service, record, home)
+    return [each for each in bound.values() if each.home.node == node.id]
 
 
 async def warn_of_waits(client: Client, node: api.Node, changed: api.Node) -> frozenset[api.ServiceId]:
@@ -102,7 +113,8 @@ async def warn_of_waits(client: Client, node: api.Node, changed: api.Node) -> fr
         if (service.id, record.slot) not in running:
             continue
         wait = f"waits{f' up to {api.format_duration(longest)}' if longest else ''} for its {home.text} on"
-        if longest == 0:
+        only_reads = home.source not in find_binding_data(spec)
+        if longest == 0 or (is_excluded and only_reads):
             if is_excluded and meets_constraints(spec.task, node):
                 _warn(f"{record.name} {describe_departure(spec, home, node, 'no longer meets the constraints')}")
         elif is_away or is_excluded:

@@ -32,6 +32,10 @@ class ControllerOperation(Enum):
     REMOVE = "remove"
 
 
+class StartRefused(api.ExecutorError):
+    """The runtime has refused a START for good, before the program ran."""
+
+
 class Execute(Effect, frozen=True):
     """Run `operation` for a task. The executor answers with one `Executed`.
 

@@ -24,6 +24,7 @@ from swarmlab.control_plane.agent.exec import (
     Executed,
     Interrupt,
     Persist,
+    StartRefused,
     TaskRecord,
 )
 from swarmlab.framework.component import CancelTimer, Effect, Record, SetTimer
@@ -315,7 +316,7 @@ class TaskMachine:
         if error is not None and error.exit_code is not None:
             container = replace(status.container or api.ContainerStatus(), exit_code=error.exit_code)
             status = replace(status, container=container)
-        elif error is not None and old.state is api.TaskState.STARTING:
+        if isinstance(error, StartRefused):
             status = replace(status, cause=START_REFUSED)
         self.status = status
         self._unsaved = self._has_changed = True

@@ -185,7 +185,8 @@ def describe_departure(spec: api.ServiceSpec, home: DataHome, node: api.Node, wh
     """Return the warning about a replica that a placement rule takes away from its data, without its subject."""
     sources = dict.fromkeys((home.source, *find_binding_data(spec)))
     data = ", ".join(home._replace(source=source).text for source in sources)
-    return f"leaves its {data} behind on {api.node_name(node)}, which {why}; the label {RETURN_TO_DATA}=true pins it"
+    text = f"leaves its {data} behind on {api.node_name(node)}, which {why}"
+    return text if home.is_certain else f"{text}; the label {RETURN_TO_DATA}=true pins it"
 
 
 def describe_ways_out(spec: api.TaskSpec, labels: Mapping[str, str], service: str, slot: int) -> tuple[str, ...]:

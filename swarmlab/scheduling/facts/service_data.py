@@ -19,7 +19,7 @@ from swarmlab.scheduling.facts.data_nodes import (
 )
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.replica_data import ReplicaData, load_replica_data, to_replica_data
-from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, list_volume_users
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, keeps_together, list_volume_users
 from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, is_live, may_be_running, tasks_at
 
 
@@ -73,6 +73,8 @@ class ServiceData:
         """Return what its own replicas have written, and its volumes to which any service writes."""
         written = {source for record in self._records for source in record.nodes}
         for volume in find_named_volumes(self._spec.task):
+            if not keeps_together(self._view, self._spec, volume):
+                continue
             users = list_volume_users(self._view, volume, self.name)
             if self._list_writers(volume) or any(find_named_volumes(each.spec.task)[volume] for each in users):
                 written.add(volume)
@@ -83,8 +85,9 @@ class ServiceData:
 
     @cached_property
     def volumes(self) -> Sequence[str]:
-        """The part of `sources` that other services can mount, too."""
-        return [name for name, is_certain in self.sources.items() if is_certain and "{{" not in name]
+        """The part of `sources` for which it goes to the nodes of other services."""
+        names = (name for name, is_certain in self.sources.items() if is_certain and "{{" not in name)
+        return [name for name in names if keeps_together(self._view, self._spec, name)]
 
     @cached_property
     def _records(self) -> Sequence[ReplicaData]:
@@ -106,9 +109,11 @@ class ServiceData:
             return home if home.is_certain else self._copies.get(home.node, home)
         if unreported := self._find_unreported(record):
             return unreported
+        if home is None and slot in self._inherited:
+            return self._inherited[slot]
         if joined := self._joined.get(slot):
             return joined._replace(is_optional=home is not None)  # Its data was given up, so it waits for no other.
-        return home or self._inherited.get(slot)
+        return home
 
     def _list_placed(self, service: api.Service, volume: str) -> Iterator[api.NodeId]:
         for task in sorted(filter(is_live, self._view.tasks_of(service.id)), key=age_key):

@@ -7,7 +7,13 @@ from functools import lru_cache
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.framework.store.snapshot import ObjectTable
+from swarmlab.plugin import OWN, affinity_terms
+from swarmlab.scheduling.facts.job_labels import GANG_LABEL
 from swarmlab.scheduling.facts.mounts import find_mounted_data
+from swarmlab.scheduling.facts.task_states import host_ports, reservations
+
+#: Most mounts of one volume whose services are placed together. The cost grows with the square of their number.
+MOST_MOUNTS = 50
 
 
 def find_named_volumes(spec: api.TaskSpec) -> dict[str, bool]:
@@ -34,6 +40,39 @@ def list_volume_users(view: Snapshot, volume: str, but: str) -> list[api.Service
     return [
         users[name] for name in sorted(users) if name != but and volume in find_named_volumes(users[name].spec.task)
     ]
+
+
+def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
+    """Return whether the services that mount the volume follow each other. They do unless their specs prevent it."""
+    if len(_index_mounts(view.table(api.Service)).get(volume, ())) > MOST_MOUNTS:
+        return False
+    specs = [spec, *(each.spec for each in list_volume_users(view, volume, spec.annotations.name))]
+    return len(specs) == 1 or (_fit_one_node(view, specs) and not any(map(_has_own_companions, specs)))
+
+
+def _has_own_companions(spec: api.ServiceSpec) -> bool:
+    """Return whether a gang or a hard affinity decides beside which tasks the service runs."""
+    labels = spec.annotations.labels
+    try:
+        terms = affinity_terms(labels).values()
+    except api.InvalidSpec:
+        return True  # An earlier version has stored the label, and the plugin reports it.
+    return GANG_LABEL in labels or any(term.hard and term.service != OWN for term in terms)
+
+
+def _fit_one_node(view: Snapshot, specs: Sequence[api.ServiceSpec]) -> bool:
+    """Return whether their host ports and reservations let a task of each service run on one node."""
+    ports = [port for spec in specs for port in host_ports(api.Endpoint(spec=spec.endpoint))]
+    wanted = [reservations(spec.task) for spec in specs]
+    cpus, memory = sum(each.nano_cpus for each in wanted), sum(each.memory_bytes for each in wanted)
+    sizes = _list_sizes(view.table(api.Node))
+    return len(set(ports)) == len(ports) and any(cpus <= size[0] and memory <= size[1] for size in sizes)
+
+
+@lru_cache(1)
+def _list_sizes(nodes: ObjectTable[api.Node]) -> set[tuple[int, int]]:
+    totals = (node.description.resources for node in nodes.rows() if node.description is not None)
+    return {(0, 0), *((each.nano_cpus, each.memory_bytes) for each in totals if each is not None)}
 
 
 def group_by_volume(volumes: Mapping[str, Collection[str]]) -> Iterator[Sequence[str]]:

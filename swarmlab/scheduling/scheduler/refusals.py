@@ -15,6 +15,7 @@ from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_
 from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group
 from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
 from swarmlab.scheduling.scheduler.filters import (
+    CONSTRAINTS,
     DRIVER,
     MAX_REPLICAS,
     NETWORK,
@@ -158,11 +159,10 @@ class RefusalRules(NamedTuple):
             yield Claim(task, to_held_group(view, group), place, "held", is_borrowable=not will_take)
 
     def _is_excluded(self, bound: DataReturn, refusals: Sequence[Refusals]) -> bool:
-        """Return whether the placement rules of the replica's service exclude the node with its data."""
-        if any(map(_is_node_rule, refusals)):
-            return True
-        if not any(map(_is_task_rule, refusals)):
-            return False
+        """Return whether the constraints or the replica limit of its service exclude the node with its data."""
+        filters = {each.plugin for each in refusals}
+        if CONSTRAINTS in filters or MAX_REPLICAS not in filters:
+            return CONSTRAINTS in filters
         # Replicas leave a node one by one, so that as many stay as the limit allows.
         others = (task for task in self.view.snapshot.tasks_of(bound.task.service_id) if task.id != bound.task.id)
         return not any(self.displaced[task.id][0] == bound.home.node for task in others if task.id in self.displaced)
@@ -192,19 +192,12 @@ def _waits_for_data(group: Group, task: api.Task, text: str, cause: str = DATA) 
     return StaysPending(group, [task], [api.Reason(DATA, text)], (api.Shortage(DATA, text, 0),), cause=cause)
 
 
-def _is_node_rule(refusal: Refusals) -> bool:
-    return refusal.kind == "node" and refusal.plugin not in (DRIVER, NETWORK)
-
-
-def _is_task_rule(refusal: Refusals) -> bool:
-    return refusal.kind == "apart" or refusal.plugin == MAX_REPLICAS
-
-
 def _needs_operator(view: SchedulerView, task: api.Task, node: api.Node, refusals: Sequence[Refusals]) -> bool:
     """Return whether the node will refuse the task until somebody changes the node or a service."""
-    if node.spec.availability is not api.Availability.ACTIVE or any(map(_is_node_rule, refusals)):
+    is_unsuitable = any(each.kind == "node" and each.plugin not in (DRIVER, NETWORK) for each in refusals)
+    if is_unsuitable or node.spec.availability is not api.Availability.ACTIVE:
         return True
-    if not any(each.kind == "room" or _is_task_rule(each) for each in refusals):
+    if not any(each.kind in ("room", "apart") or each.plugin == MAX_REPLICAS for each in refusals):
         return False
     for other in filter(occupies_node, view.snapshot.tasks_on(node.id)):
         service = view.snapshot.service(other.service_id)

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from swarmlab import api
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.plain_form import has_plain_form
+from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
@@ -88,6 +89,8 @@ class SchedulingRound:
 
     def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
         hooks, strategy = self._host.hooks, unplaced.strategy
+        if unplaced.shortage and predecessor_of(unplaced.batch.tasks[0]):
+            return True  # The other members of its gang may be placed in a later step.
         has_rules = hooks.filters or hooks.limits or (strategy and has_plain_form(strategy.place))
         return bool(has_rules and resource_capacity(unplaced.group, self.changes.view.table).any())
 

@@ -30,13 +30,13 @@ class Stage(IntEnum):
 
     DATA = auto()  # A replica returns to its local data.
     GLOBAL = auto()  # Tasks that have their node already.
-    SHARING = auto()  # Tasks without data yet, if other pending services mount their volumes.
     VACATED = auto()  # A successor whose predecessor has stopped for it, so that nothing holds its place.
     EVICTED = auto()  # Successors that need another node, or new tasks with a higher priority.
     IN_PLACE = auto()  # One successor that may take the place of its predecessor.
     JOINT = auto()  # Replicas that return to their data only with their gang or their partners.
     SMALLER_RIVALS = auto()  # New tasks that would find no node after a global service with anti-affinity to them.
     LARGER_GLOBAL = auto()  # That global service.
+    SHARING = auto()  # Services with common volumes but no data yet, or new tasks with a higher priority.
     NEW = auto()  # All others that may take any node.
     MOVES = auto()  # The new task of a move, which can be dropped.
 
@@ -94,7 +94,7 @@ class StepQueue:
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
         yield from self._return_to_data(self._rest, {})
         yield from (_to_confirmation(Stage.GLOBAL, batch) for batch in preassigned if batch.id not in larger)
-        yield from self._share_volumes()
+        sharing = self._take_sharing()
         in_place, evicted = self._take_successors()
         joint = self._take_joint()
         yield from self._order_successors(in_place, self._split_evicted(evicted))
@@ -103,6 +103,7 @@ class StepQueue:
         if smaller:
             yield RoundStep(Stage.SMALLER_RIVALS, self._take(lambda batch: batch.id in smaller))
         yield from (_to_confirmation(Stage.LARGER_GLOBAL, batch) for batch in preassigned if batch.id in larger)
+        yield from self._order_sharing(sharing)
         yield RoundStep(Stage.NEW, self._rest)
         for task in self._tasks.moving:
             target = api.NodeId(task.annotations.labels[MOVE_TO])
@@ -118,6 +119,11 @@ class StepQueue:
 
     def _rank(self, batch: TaskBatch) -> int:
         return -batch.to_group(self._snapshot).priority
+
+    def _rank_with_gangs(self, batches: Sequence[TaskBatch]) -> dict[str, int]:
+        """Return the rank of each batch. A gang has its lowest priority."""
+        gangs = {gang: self._rank(one) for one in sorted(batches, key=self._rank) if (gang := self._find_gang(one))}
+        return {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
 
     def _find_gang(self, batch: TaskBatch) -> str:
         return self._host.gang(self._to_group(batch)) if self._host.hooks.gangs else ""
@@ -135,18 +141,26 @@ class StepQueue:
         for each in sorted(found, key=self._rank_return, reverse=True):
             yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
 
-    def _share_volumes(self) -> Iterator[RoundStep]:
-        """Yield services with common volumes one by one: the first is planned, and the others go where it went."""
+    def _take_sharing(self) -> list[list[TaskBatch]]:
+        """Return the unbound tasks of each group of pending services with common volumes."""
         if not self._volumes:
-            return
+            return []
         batches = {batch.id: batch for batch in self._rest if self._with_gang.isdisjoint(batch.names)}
         order = sorted(filter(self._volumes.get, batches), key=lambda name: len(batches[name].tasks))
-        assigned, seen, taken = dict[api.TaskId, api.NodeId](), 0, set[str]()
-        for names in group_by_volume({name: self._volumes[name] for name in order}):
-            if len({batches[name].tasks[0].service_id for name in names}) == 1:
-                continue
-            taken.update(names)
-            queue = [batch for name in names if (batch := batches[name].without(self.returns)).tasks]
+        groups = group_by_volume({name: self._volumes[name] for name in order})
+        shared = [names for names in groups if len({batches[name].tasks[0].service_id for name in names}) > 1]
+        taken = {name for names in shared for name in names}
+        self._take(lambda batch: batch.id in taken)
+        return [[batch for name in names if (batch := batches[name].without(self.returns)).tasks] for names in shared]
+
+    def _order_sharing(self, groups: list[list[TaskBatch]]) -> Iterator[RoundStep]:
+        """Yield the services of each group one by one: the first is planned, and the others go where it went."""
+        assigned, seen = dict[api.TaskId, api.NodeId](), 0
+        ranks = self._rank_with_gangs(self._rest) if groups else {}
+        ranked = [(min(map(self._rank, queue)), queue) for queue in groups if queue]
+        for rank, queue in sorted(ranked, key=itemgetter(0)):
+            if higher := self._take(lambda batch: ranks[batch.id] < rank):  # noqa: B023 - called at once
+                yield RoundStep(Stage.SHARING, higher)
             for at, batch in enumerate(queue, 1):
                 assigned.update(pair for each in self._placed[seen:] for pair in zip(*each, strict=True))
                 seen = len(self._placed)
@@ -155,7 +169,6 @@ class StepQueue:
                 parts = [free.to_part([task]) for task in free.tasks if task.id in self._tasks.successors]
                 parts.append(free.without(self._tasks.successors))
                 yield from (RoundStep(Stage.SHARING, [part], followers=queue[at:]) for part in parts if part.tasks)
-        self._take(lambda batch: batch.id in taken)
 
     def _rank_return(self, each: DataReturn) -> tuple[int, ...]:
         """Return a key that is largest for the replica that was on its node last. It gets back its place there."""
@@ -237,13 +250,11 @@ class StepQueue:
         yield from later
 
     def _order_evicted(self, evicted: list[tuple[int, TaskBatch]]) -> Iterator[RoundStep]:
-        """Yield their steps by priority, among those of new tasks that outrank one. A gang has its lowest priority."""
+        """Yield their steps by priority, among those of new tasks that outrank one."""
         numbers = {gang: number for number, batch in evicted if (gang := self._find_gang(batch))}
         members = self._take(lambda batch: self._find_gang(batch) in numbers)
         entries = [*evicted, *((numbers[self._find_gang(batch)], batch) for batch in members)]
-        batches = sorted((*self._rest, *(batch for _, batch in entries)), key=self._rank)
-        gangs = {gang: self._rank(batch) for batch in batches if (gang := self._find_gang(batch))}
-        ranks = {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
+        ranks = self._rank_with_gangs([*self._rest, *(batch for _, batch in entries)])
         last = max(ranks[batch.id] for _, batch in evicted)
         entries += [(len(evicted), new) for new in self._take(lambda batch: ranks[batch.id] < last)]
         entries.sort(key=lambda entry: (ranks[entry[1].id], entry[0]))

@@ -22,7 +22,7 @@ from swarmlab.scheduling.facts.data_nodes import (
     remembers_data,
 )
 from swarmlab.scheduling.facts.service_data import ServiceData
-from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, list_volume_users
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, keeps_together, list_volume_users
 from swarmlab.scheduling.facts.task_states import is_live, may_be_running, reservations
 
 #: Most replicas of one service that are named.
@@ -94,11 +94,12 @@ def _find_split_volumes(view: Snapshot, service: api.Service) -> Iterator[str]:
     """Yield a warning for each volume that the service and another one would have on different nodes."""
     name = api.name_of(service)
     for volume, writes in _find_local_volumes(view, service.spec).items():
+        follows = service.spec.replicated is not None and keeps_together(view, service.spec, volume)
         for other in list_volume_users(view, volume, name):
             if not (writes or find_named_volumes(other.spec.task)[volume]):
                 continue
             own, theirs = _ExpectedNodes(view, service), _ExpectedNodes(view, other)
-            if not own.is_together_with(theirs):
+            if not own.is_together_with(theirs, follows=follows):
                 yield (
                     f"{name} ({own.text}) and {api.name_of(other)} ({theirs.text}) mount the volume {volume}, and each "
                     f"node has its own copy; constrain both to one node, or label them {MoveRules.SHARED}={volume} "
@@ -123,7 +124,7 @@ class _ExpectedNodes:
             if task.spec == spec.task and not any(find_named_volumes(spec.task).values())
         }
         replicas = spec.replicated.replicas if spec.replicated is not None else 1
-        self._is_global, self._follows = api.mode_of(spec).is_global, spec.replicated is not None
+        self._is_global = api.mode_of(spec).is_global
         self._nodes: Collection[api.NodeId] = {places[slot] for slot in sorted(places)[:replicas]}
         if self._is_global or len(places) < replicas:
             self._nodes = {*self._nodes, *(node for node in allowed if api.node_takes_tasks(view.node(node)))}
@@ -132,11 +133,13 @@ class _ExpectedNodes:
         is_known = self._count == len(names) <= _MOST_REPLICAS
         self.text = f"on {', '.join(names)}" if is_known else f"on {self._count} of {len(names)} nodes"
 
-    def is_together_with(self, other: "_ExpectedNodes") -> bool:
+    def is_together_with(self, other: "_ExpectedNodes", *, follows: bool) -> bool:
         """Return whether each task will have one of the other service on its node. A global service may have more."""
         common = sum(node in other._nodes for node in self._nodes)
         if not (self._count and other._count):
             return True
         if (self._is_global and common == len(other._nodes)) or (other._is_global and common == len(self._nodes)):
             return True
-        return self._count == other._count <= common and (self._follows or common == len(self._nodes) == self._count)
+        return self._count == other._count <= common and (
+            follows or len(self._nodes) == len(other._nodes) == self._count
+        )

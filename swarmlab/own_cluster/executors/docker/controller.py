@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import may_finish
 from swarmlab.api.objects import task_name
-from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
+from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, StartRefused, TaskLogLine
 from swarmlab.edges.docker.address import EngineAddress
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
@@ -143,6 +143,15 @@ class DockerController:
             if inspected["State"]["Status"] != "created":
                 await self._wait_healthy()
                 return
+        try:
+            await self._launch()
+        except api.ExecutorError as error:
+            if error.temporary:
+                raise
+            raise StartRefused(str(error)) from error
+        await self._wait_healthy()
+
+    async def _launch(self) -> None:
         self._inspected = None
         self._is_new = False
         networks, cluster = self._engine.networks, self._node.facts.cluster
@@ -162,7 +171,6 @@ class DockerController:
             # Another process of the cluster may have removed the network before this container existed.
             async with networks.created(task, cluster):
                 await self._engine.request("POST", f"{self._path}/start")
-        await self._wait_healthy()
 
     async def wait(self) -> None:
         """Wait for the end of the container. While the engine is silent, the wait goes on."""

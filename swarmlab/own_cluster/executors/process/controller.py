@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.defaults import may_finish
-from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
+from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, StartRefused, TaskLogLine
 from swarmlab.edges.directories import PASSABLE, create_directory
 from swarmlab.own_cluster.executors.container_spec import container_of
 from swarmlab.own_cluster.executors.process.child_process import LaunchSpec, signal_number
@@ -54,7 +54,12 @@ class ProcessController:
         if not process.started:
             launch = self._launch(process, process.record.ports)
             health = parse_health_check(container_of(self._task).healthcheck)
-            await self._processes.start(self._task.id, launch, health, self._stop())
+            try:
+                await self._processes.start(self._task.id, launch, health, self._stop())
+            except api.ExecutorError as error:
+                if error.temporary:
+                    raise
+                raise StartRefused(str(error), exit_code=error.exit_code) from error
         await process.wait_started(may_finish=may_finish(self._task))
 
     async def wait(self) -> None:
