@@ -170,6 +170,8 @@ def test_removing_the_node_gives_up_its_data_but_no_two_replicas_meet(swarm):
     assert cluster.running("db") == {"w1": 1, "w2": 1, "w3": 1}
     assert "is on w3, and is given up" in cluster.run("node rm --force w3").err
     assert cluster.pending("db") == ["it waits for a node without the volume rows of another replica"]
+    [task] = cluster.tasks("db", api.TaskState.PENDING)
+    assert "does not wait for its data" in cluster.run(f"service update --give-up-data {task.slot} db").err
     cluster.in_server(lambda: cluster.add_worker("w4"))
     cluster.pass_time("20s")
     assert cluster.running("db") == {"w1": 1, "w2": 1, "w4": 1}

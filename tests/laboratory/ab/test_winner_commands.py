@@ -20,10 +20,10 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
-from swarmlab.laboratory.ab.advice import _find_winners
+from swarmlab.laboratory.ab.advice import _describe_standstill, _find_winners
 from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
-from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run
+from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run, RunResult
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import Host
 from swarmlab.plugin.move_rules import SHARED_FLAG
@@ -266,3 +266,15 @@ def test_the_baseline_wins_only_against_all_candidates(verdicts, winners):
     comparisons = [SimpleNamespace(verdict=each, gates=()) for each in verdicts.split()]
     plan = SimpleNamespace(arms=["baseline", "first", "second"])
     assert _find_winners(SimpleNamespace(plan=plan, comparisons=comparisons)) == winners
+
+
+@pytest.mark.quick
+def test_a_standstill_is_explained_by_the_note_that_has_a_setting():
+    flag = api.NotePart("a command", settings=("rebalancer.allow=jobs",))
+    notes = (
+        api.RebalanceNote.of("overload", "", "nothing helps"),
+        api.RebalanceNote.of("short-node", "", flag, " helps"),
+    )
+    held_back = MoveObstacles(standstill_notes=notes)
+    run = RunResult(run=Run(workload="", strategy=""), metrics={"moves": 0}, log_sha256="", held_back=held_back)
+    assert _describe_standstill(Arm(strategy="a"), [run]).endswith("--candidate-set rebalancer.allow=jobs helps.")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, Move
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
@@ -104,6 +104,10 @@ def test_a_stop_first_pair_reserves_the_larger_amount(resource, before, after, p
     assert (nodes_of(harness, "web"), harness.on("other")) == (["n1"], {"n1": 2})
     view = harness.seen()
     assert view.without_tasks([old.id]).capacity(view.group_of(other.id, 3)).tolist() == [2 - after]
+    harness.create(a_node("n2", availability=api.Availability.PAUSE, **{resource: 4}))
+    view = harness.seen()
+    direct, moved = (each.without_tasks([old.id]).nodes for each in (view, view.after(Move(old.id, "n2", "test"))))
+    assert [*moved.cpu_free, *moved.memory_free] == [*direct.cpu_free, *direct.memory_free]
 
 
 def stuck(**labels):
