@@ -35,8 +35,6 @@ def deploy(tmp_path):
         [a_service("v"), a_service("v")],
         [a_service("v:ro"), a_service("v")],
         [a_service("v"), a_service("v:ro", on="==w2")],
-        [a_service("v", on="!=w1"), a_service("v", on="!=w2")],
-        [a_service("v", on="!=w3"), a_service("v", on="!=w2")],
         [a_service("v"), a_service("w"), a_service("v", "w")],
         [a_service("v", replicas=2), a_service("v:ro", replicas=2)],
         [a_service("v"), a_service("v", on="==w3", mode="global")],
@@ -50,6 +48,12 @@ def test_a_stack_starts_together_and_stays_so(swarm, deploy, services):
     assert deploy(cluster, *({**each, "image": "new"} for each in services))[1] == nodes
     cluster.type("stack rm s")
     assert deploy(cluster, *services)[1] == nodes
+
+
+@pytest.mark.parametrize(("excluded", "node"), [("w1", "w3"), ("w3", "w1")])
+def test_overlapping_constraints_warn_since_they_meet_only_if_one_round_has_both(swarm, deploy, excluded, node):
+    result, nodes = deploy(swarm(), a_service("v", on=f"!={excluded}"), a_service("v", on="!=w2"))
+    assert ("mount the volume s_v" in result.err, nodes) == (True, [{node: 1}] * 2)
 
 
 def test_the_most_constrained_service_is_created_first(swarm, deploy):
@@ -125,8 +129,9 @@ def test_a_reader_that_is_left_behind_is_named_and_follows_at_its_next_update(cr
     cluster = crowded(VOLUME)
     cluster.type(f"service create --name other {VOLUME},readonly box")
     assert SPLIT in cluster.run("service update --data-node 1=w2 db").err
+    assert "copies of the volume rows: db on w2; other on w1" in cluster.run("doctor -o json").out
     assert (cluster.running("other"), cluster.run("service update --force other").err) == ({"w1": 1}, "")
-    assert cluster.running("other") == {"w2": 1}
+    assert (cluster.running("other"), "copies" in cluster.run("doctor").out) == ({"w2": 1}, False)
 
 
 PORT = {"ports": [{"target": 80, "published": 80, "mode": "host"}]}

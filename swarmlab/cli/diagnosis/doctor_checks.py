@@ -13,7 +13,7 @@ from swarmlab.api.nodes import DISK_LABEL
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.node.policy_warnings import REMEDY, describe_difference
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
-from swarmlab.cli.service.local_data import list_bound_replicas
+from swarmlab.cli.service.local_data import find_shared_storage, list_bound_replicas
 from swarmlab.cli.service.port_troubles import find_port_troubles
 from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
 from swarmlab.control_plane.manager.controlapi.warnings import find_wrong_socket
@@ -27,10 +27,17 @@ from swarmlab.scheduling.allocator.carriers import (
     why_no_overlay,
 )
 from swarmlab.scheduling.allocator.networks import driver_state_name
-from swarmlab.scheduling.facts.data_nodes import RETURN_TO_DATA, find_longest_wait, list_remedies, name_on_node
+from swarmlab.scheduling.facts.data_nodes import (
+    RETURN_TO_DATA,
+    find_binding_data,
+    find_longest_wait,
+    list_remedies,
+    name_on_node,
+)
 from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.scheduling.facts.pending_causes import TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes
 from swarmlab.scheduling.facts.task_states import is_live
 
 #: Origin of the strategies that nobody but their developers can correct.
@@ -355,10 +362,27 @@ def _data(facts: ClusterFacts) -> CheckResult:
             )
             shared = f"'swarmlab rebalance set shared={home.source}' says that all nodes share it"
             problems.append(problem(text, f"{back} sends it back; {stay} keeps it where it is; {shared}"))
+    problems += _split_volumes(facts, names)
     if problems or not waiting:
         return problems
     services = "; ".join(f"{text} on {some_names(sorted(set(nodes)))}" for text, nodes in waiting.items())
     return f"these wait if their node is away, unless they have the label {RETURN_TO_DATA}=false: {services}"
+
+
+def _split_volumes(facts: ClusterFacts, names: Mapping[api.NodeId, str]) -> Iterator[Finding]:
+    """Yield the written volumes that replicated services use on different nodes."""
+    written = {source for each in list_bound_replicas(facts.services, facts.resources) for source in each.record.nodes}
+    specs, shared = {service.id: service.spec for service in facts.services}, find_shared_storage(facts.resources)
+    users: dict[str, dict[str, set[str]]] = defaultdict(dict)
+    for task in facts.tasks if written else ():
+        if is_live(task) and task.node_id in names and (spec := specs.get(task.service_id)):
+            for volume in find_named_volumes(task.spec).keys() & find_binding_data(spec, shared, written):
+                users[volume].setdefault(spec.annotations.name, set()).add(names[task.node_id])
+    for volume, nodes in sorted(users.items()):
+        if len(set(map(frozenset, nodes.values()))) > 1:
+            places = "; ".join(f"{name} on {some_names(sorted(nodes[name]))}" for name in sorted(nodes))
+            remedy = f"run them on one node; 'swarmlab rebalance set shared={volume}' says that all nodes share it"
+            yield problem(f"services have separate copies of the volume {volume}: {places}", remedy)
 
 
 def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Iterator[Finding]:

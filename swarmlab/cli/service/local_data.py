@@ -40,13 +40,14 @@ class BoundReplica(NamedTuple):
     home: DataHome
 
 
-def _find_shared(resources: Iterable[api.Resource]) -> tuple[str, ...]:
+def find_shared_storage(resources: Iterable[api.Resource]) -> tuple[str, ...]:
+    """Return the setting `shared` of the rebalancer."""
     return to_shared_storage(next((each for each in resources if each.id == REBALANCER_STATE), None))
 
 
 def list_bound_replicas(services: Iterable[api.Service], resources: Sequence[api.Resource]) -> Iterator[BoundReplica]:
     """Yield the replicas of these services whose data the cluster remembers, by name."""
-    by_name, shared = {api.name_of(service).lower(): service for service in services}, _find_shared(resources)
+    by_name, shared = {api.name_of(service).lower(): service for service in services}, find_shared_storage(resources)
     for record in sorted(filter(None, map(to_replica_data, resources)), key=lambda each: (each.service, each.slot)):
         service = by_name.get(record.service.lower())
         if service is not None and (home := record.find_home(find_binding_data(service.spec, shared, record.nodes))):
@@ -86,7 +87,7 @@ async def _list_on_node(client: Client, node: api.Node) -> list[BoundReplica]:
     records = filter(None, map(to_replica_data, resources))
     if not (written := {source for each in records for source, nodes in each.nodes.items() if nodes[0] == node.id}):
         return []
-    services, shared = {each.id: each for each in await client.list_services()}, _find_shared(resources)
+    services, shared = {each.id: each for each in await client.list_services()}, find_shared_storage(resources)
     bound = {each.record.name: each for each in list_bound_replicas(services.values(), resources)}
     for task in filter(is_live, await client.list_tasks(api.Filters(node_ids=(node.id,)))):
         if (service := services.get(task.service_id)) is not None:
@@ -138,7 +139,7 @@ async def confirm_removal(client: Client, nodes: Iterable[api.Node], *, asks: bo
             )
             is_lost |= find_longest_wait(service.spec.annotations.labels, home, node, is_excluded=True) != 0
     if is_lost and asks and sys.stdin.isatty() and sys.stderr.isatty():
-        print_line("A machine that rejoins before it is removed gets its replicas back.", error=True)
+        print_line("To keep the data, rejoin its machine first, or name its new node with --data-node.", error=True)
         print("Remove anyway, and start these replicas elsewhere? [y/N] ", end="", file=sys.stderr, flush=True)
         if sys.stdin.readline().strip().lower() not in ("y", "yes"):
             raise CommandError("no node was removed")
@@ -176,7 +177,7 @@ async def choose_data_nodes(client: Client, options: argparse.Namespace, service
     resources = await client.list_resources()
     bound = [*list_bound_replicas([service], resources)]
     written = {*find_named_volumes(service.spec.task), *(each.home.source for each in bound)}
-    data = find_binding_data(service.spec, _find_shared(resources), written)
+    data = find_binding_data(service.spec, find_shared_storage(resources), written)
     if not data:
         raise api.Precondition(
             f"service {name} returns to no data, wanted: a replicated service that writes to a volume or a bind mount "

@@ -186,7 +186,10 @@ def describe_departure(spec: api.ServiceSpec, home: DataHome, node: api.Node, wh
     sources = dict.fromkeys((home.source, *find_binding_data(spec)))
     data = ", ".join(home._replace(source=source).text for source in sources)
     text = f"leaves its {data} behind on {api.node_name(node)}, which {why}"
-    return text if home.is_certain else f"{text}; the label {RETURN_TO_DATA}=true pins it"
+    if home.is_certain:
+        return text
+    back = f"swarmlab service update --data-node {home.slot}={api.node_name(node)} {home.service}"
+    return f"{text}; to return, undo that rule and run '{back}'; the label {RETURN_TO_DATA}=true prevents such moves"
 
 
 def describe_ways_out(spec: api.TaskSpec, labels: Mapping[str, str], service: str, slot: int) -> tuple[str, ...]:

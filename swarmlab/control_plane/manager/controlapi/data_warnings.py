@@ -140,6 +140,9 @@ class _ExpectedNodes:
             return True
         if (self._is_global and common == len(other._nodes)) or (other._is_global and common == len(self._nodes)):
             return True
-        return self._count == other._count <= common and (
-            follows or len(self._nodes) == len(other._nodes) == self._count
+        # The scheduler may have chosen any node for the other service already, before it saw this one.
+        return (
+            self._count == other._count
+            and common == len(other._nodes)
+            and (follows or len(self._nodes) == len(other._nodes) == self._count)
         )
