@@ -77,3 +77,11 @@ def test_the_rule_of_another_service_does_not_move_the_replica(crowded):
     rival = "service create --name rival --constraint node.hostname==w1 --label swarmlab.affinity.x=service!=db box"
     cluster.type("service scale db=0", rival, "service scale db=1")
     assert (cluster.running("db"), len(cluster.pending("db"))) == ({}, 1)
+
+
+def test_a_rollback_keeps_the_replica_whose_successor_was_starting_elsewhere(crowded):
+    cluster = crowded(f"{BIND} --update-order start-first")
+    cluster.model("db", "slow", start="1m", stop="1s")
+    before = cluster.tasks("db")
+    cluster.type("service update --image slow --constraint-add node.hostname==w2 db", "service rollback db")
+    assert (cluster.tasks("db"), cluster.pending("db")) == (before, [])

@@ -49,6 +49,7 @@ LEFT_OUT = {
         ),
         "tests/across/test_data_nodes.py types them",
     ),
+    "swarmlab service ls": "tests/across/test_update_outcomes.py types it",
     "apt install ": "needs Debian's registry; the hosts have the packages of the machine that runs the tests",
     "/opt/swarmlab/bin/pip install .": "needs PyPI; a link to the swarmlab under test takes its place",
     "systemctl ": "needs systemd; ManualMachine reads the installed unit file, and starts and stops the node process",

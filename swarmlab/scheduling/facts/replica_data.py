@@ -83,10 +83,13 @@ class ReplicaData(api.Value, frozen=True):
         return record
 
     def with_running_task(self, task: api.Task, view: Snapshot) -> "ReplicaData":
-        """Return the record with the node of the task in place of one that was named for it, and then removed."""
-        homes = ((source, self.nodes[source][0]) for source in find_lasting_data(task.spec) if source in self.nodes)
-        lost = [source for source, node in homes if node != GIVEN_UP and view.node(node) is None]
-        return self._with_node(lost, (task.node_id,), self.since, keeps_copies=False) if lost else self
+        """Return the record with the node of the task first, if a failed successor or a removed node has that place."""
+        homes = {source: self.nodes[source] for source in find_lasting_data(task.spec) if source in self.nodes}
+        lost = [source for source, nodes in homes.items() if nodes[0] != GIVEN_UP and view.node(nodes[0]) is None]
+        if lost:
+            return self._with_node(lost, (task.node_id,), self.since, keeps_copies=False)
+        behind = [source for source, nodes in homes.items() if task.node_id in nodes[1:]]
+        return self._with_node(behind, (task.node_id,), self.since, keeps_copies=True) if behind else self
 
     def with_rejoined(self, view: Snapshot, slot: Iterable[api.Task] = ()) -> "ReplicaData":
         """Return the record with the present ids of the machines that have left the cluster and joined it again."""

@@ -19,7 +19,7 @@ from swarmlab.scheduling.facts.data_nodes import (
 )
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.replica_data import ReplicaData, load_replica_data, to_replica_data
-from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, keeps_together, list_volume_users
+from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, is_followed, keeps_together, list_volume_users
 from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, is_live, may_be_running, tasks_at
 
 
@@ -73,7 +73,7 @@ class ServiceData:
         """Return what its own replicas have written, and its volumes to which any service writes."""
         written = {source for record in self._records for source in record.nodes}
         for volume in find_named_volumes(self._spec.task):
-            if not keeps_together(self._view, self._spec, volume):
+            if not is_followed(self._view, volume):
                 continue
             users = list_volume_users(self._view, volume, self.name)
             if self._list_writers(volume) or any(find_named_volumes(each.spec.task)[volume] for each in users):
@@ -85,9 +85,16 @@ class ServiceData:
 
     @cached_property
     def volumes(self) -> Sequence[str]:
-        """The part of `sources` for which it goes to the nodes of other services."""
-        names = (name for name, is_certain in self.sources.items() if is_certain and "{{" not in name)
-        return [name for name in names if keeps_together(self._view, self._spec, name)]
+        """The part of `sources` for which it waits for the nodes of other services."""
+        return [name for name in self._followed if keeps_together(self._view, self._spec, name)]
+
+    @property
+    def _followed(self) -> Sequence[str]:
+        return [
+            name
+            for name in find_named_volumes(self._spec.task)
+            if name in self.sources and is_followed(self._view, name)
+        ]
 
     @cached_property
     def _records(self) -> Sequence[ReplicaData]:
@@ -112,7 +119,9 @@ class ServiceData:
         if home is None and slot in self._inherited:
             return self._inherited[slot]
         if joined := self._joined.get(slot):
-            return joined._replace(is_optional=home is not None)  # Its data was given up, so it waits for no other.
+            # It does not wait if its own data was given up, or if the other services may be what keeps it off the node.
+            may_conflict = joined.source not in self.volumes and api.node_takes_tasks(self._view.node(joined.node))
+            return joined._replace(is_optional=home is not None or may_conflict)
         return home
 
     def _list_placed(self, service: api.Service, volume: str) -> Iterator[api.NodeId]:
@@ -125,7 +134,7 @@ class ServiceData:
     def _copies(self) -> Mapping[api.NodeId, DataHome]:
         """The nodes that the constraints allow and on which other services use its volumes, the best first."""
         found: dict[api.NodeId, list[DataHome]] = {}
-        for volume in self.volumes:
+        for volume in self._followed:
             for node in map(self._view.node, self._locate(volume)):
                 if node is not None and meets_constraints(self._spec.task, node):
                     found.setdefault(node.id, []).append(
@@ -209,17 +218,30 @@ class ServiceData:
         found: dict[int, DataHome] = {}
         for source in (name for name, is_certain in self.sources.items() if is_certain and ".Service." not in name):
             left: list[ReplicaData] = []
-            in_use: set[api.NodeId] = set()
+            in_use: list[ReplicaData] = []
             for record in self._list_writers(source):
                 if self._view.by_name(api.Service, record.service) is None:
                     left.append(record)
                 elif ".Task.Slot" not in source:
-                    in_use.add(record.nodes[source][0])
+                    in_use.append(record)
             # One that the keeper has not marked yet was removed last.
             left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
             for record in left:
                 node = self._view.node(record.nodes[source][0])
-                if node is not None and node.id not in in_use and meets_constraints(self._spec.task, node):
+                if (
+                    node is not None
+                    and self._may_inherit(record, source, in_use)
+                    and meets_constraints(self._spec.task, node)
+                ):
                     home = DataHome(node.id, source, is_certain=True, service=record.service, slot=record.slot)
                     found.setdefault(record.slot, home)
         return found
+
+    def _may_inherit(self, left: ReplicaData, source: str, in_use: Sequence[ReplicaData]) -> bool:
+        """Return whether the copy of a removed service is a better choice than those that existing services write."""
+        users = [each.service for each in in_use if each.nodes[source][0] == left.nodes[source][0]]
+        if users:
+            return self.name not in users
+        others = [each for each in in_use if each.service != self.name]
+        is_stale = any(each.since > left.removed_at for each in others) if left.removed_at else False
+        return not others or (source in find_lasting_data(self._spec.task) and not is_stale)

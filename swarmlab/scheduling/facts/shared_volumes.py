@@ -42,11 +42,17 @@ def list_volume_users(view: Snapshot, volume: str, but: str) -> list[api.Service
     ]
 
 
+def is_followed(view: Snapshot, volume: str) -> bool:
+    """Return whether the volume has at most `MOST_MOUNTS`."""
+    return len(_index_mounts(view.table(api.Service)).get(volume, ())) <= MOST_MOUNTS
+
+
 def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
-    """Return whether the services that mount the volume follow each other. They do unless their specs prevent it."""
-    if len(_index_mounts(view.table(api.Service)).get(volume, ())) > MOST_MOUNTS:
+    """Return whether the services that mount the volume wait for one node. They do unless their specs prevent it."""
+    if not is_followed(view, volume):
         return False
-    specs = [spec, *(each.spec for each in list_volume_users(view, volume, spec.annotations.name))]
+    others = (each.spec for each in list_volume_users(view, volume, spec.annotations.name))
+    specs = [spec, *(each for each in others if each.global_ or (each.replicated and each.replicated.replicas))]
     return len(specs) == 1 or (_fit_one_node(view, specs) and not any(map(_has_own_companions, specs)))
 
 
