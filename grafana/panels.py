@@ -330,6 +330,17 @@ def matrix(
     return panel.override_by_field_type("number", [setting("unit", "short"), setting("noValue", " ")])
 
 
+def text_matrix(title: str, about: str, expr: str, heading: str) -> table.Panel:
+    """Return a table of the labels `cell`, by `row` and `column`. The values of the series give their order."""
+    steps = {
+        "sortBy": {"sort": [{"field": "Value"}]},
+        "groupingToMatrix": {"rowField": "row", "columnField": "column", "valueField": "cell", "emptyValue": "empty"},
+        "organize": {"renameByName": {"row\\column": heading}},
+    }
+    transformations = (DataTransformerConfig(id_val=name, options=options) for name, options in steps.items())
+    return _table(title, about, f"max by (row, column, cell) ({expr})", 24, *transformations)
+
+
 def _table(title: str, about: str, expr: str, width: int, *transformations: DataTransformerConfig) -> table.Panel:
     panel = _panel(table.Panel(), title, about, "string", [], width, 8).transformations(list(transformations))
     return panel.with_target(query(expr, instant=True, as_table=True).ref_id("A"))

@@ -3,7 +3,8 @@
 name: Scheduling
 on:
   pull_request:
-    paths: ["mine.py"]
+    types: [opened, synchronize, reopened, labeled, unlabeled]
+    paths-ignore: ["**.md"] # helper modules and data files can change decisions, too
 
 permissions:
   contents: read
@@ -20,6 +21,9 @@ jobs:
         with:
           candidate: ./mine.py:Mine
           baseline-ref: origin/${{ github.base_ref }}
+          inconclusive: warn
+          # The target branch defines the objective and the custom metrics, unless the pull request has this label.
+          accept-metrics: ${{ contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
           # Tasks of unequal size that fill the cluster at times. Replace it with your own machines and workload.
           cluster: 10x8cpu/32GiB
           workload: poisson:rate=1/s,span=3m,lifetime=exponential:1m,cpu=choice:0.5:1:2

@@ -3,7 +3,8 @@
 name: Scheduling plugin
 on:
   pull_request:
-    paths: ["mine.py"]
+    types: [opened, synchronize, reopened, labeled, unlabeled]
+    paths-ignore: ["**.md"] # helper modules and data files can change decisions, too
 
 permissions:
   contents: read
@@ -18,13 +19,16 @@ jobs:
           fetch-depth: 0 # the baseline is the target branch
       - uses: OWNER/swarmlab/.github/actions/swarmlab-ab@main
         with:
-          # The plugin's aim decides. State it in mine.py, such as: aim = "spread"
+          # The plugin's objective decides. State it in mine.py, such as: aim = "spread"
           plugin: ./mine.py
           # Without this line, the baseline has no plugin.
           baseline-ref: origin/${{ github.base_ref }}
+          inconclusive: warn
+          # The target branch defines the objective and the custom metrics, unless the pull request has this label.
+          accept-metrics: ${{ contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
           # Services of unequal use on nodes that fail and return, so that tasks are placed, and can move.
           # If your plugin names services or labels, replace both lines with: workload: your-scenario.yml
           cluster: 6x8cpu/32GiB
           workload: >-
-            services:count=6,replicas=choice:3:6:9,cpu=choice:0.5:1 | usage:cpu=uniform:0.2:2,daily=0,span=2h
+            services:count=6,replicas=choice:3:6:9,cpu=choice:0.5:1 | usage:cpu=uniform:0.2:1,daily=0,span=2h
             | failures:mtbf=3h,mttr=5m,span=2h

@@ -15,6 +15,7 @@ from panels import (
     sentences,
     setting,
     steps_by_arm,
+    text_matrix,
     value_texts,
     with_all,
 )
@@ -51,7 +52,7 @@ _POSITIONS = final("swarmlab_arm_position", ARMS)
 _WAS_LIVE = f'last_over_time(swarmlab_arm_position{{{RUN},run="live"}}[$__range])'
 #: Only runs with jobs have this series.
 JOB_SHARES = "swarmlab_experiment_jobs_ratio"
-_INFO = "swarmlab_experiment_info"
+_INFO, _LINES = "swarmlab_experiment_info", "swarmlab_experiment_line_position"
 #: Verdicts on a candidate, the worst first.
 _VERDICTS: dict[str, Colour] = {
     "failed": "red",
@@ -107,12 +108,15 @@ def create_board() -> Dashboard:
         .annotation(annotation("Nodes that leave", _node_events(leave=True), "red"))
         .annotation(annotation("Nodes that come", _node_events(leave=False), "blue"))
         .with_panel(verdict(*_unjudged_sentences()))
-        .with_panel(conditions())
+        .with_panel(results())
+        .with_panel(notes())
         .with_panel(repeated(_judged_over_time(), "measure").max_per_row(4))
-        .with_panel(scorecard(_unjudged_cells()))
         .with_panel(loads(RUN))
         .with_panel(placements(RUN))
         .with_panel(empty_nodes(RUN))
+        .with_row(Row("Details"))
+        .with_panel(conditions())
+        .with_panel(scorecard(_unjudged_cells()))
         .with_panel(all_verdicts())
         .with_row(Row("At the end"))
         .with_panel(repeated(_services(), "arm"))
@@ -176,6 +180,16 @@ def _by_severity(values: Mapping[str, int]) -> str:
 def _unjudged_sentences() -> list[str]:
     imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{ARMS},measure="imbalance_tasks"') + ")"
     least = f"({imbalances} == scalar(min({imbalances})))"
+    signs = f"max by (measure) ({final('swarmlab_arm_objective', ARMS)})"
+    scores = f"(max by (title, measure) ({final('swarmlab_arm_measure', ARMS)}) * on (measure) group_left () {signs})"
+    best = f"({scores} == on (measure) group_left () max by (measure) ({scores}))"
+    tied = f"(count by (measure) ({best}) > 1)"
+    winners = f'label_join({best} unless on (measure) {tied}, "best", " has the best ", "title", "measure")'
+    by_objective = any_of(
+        sentence(winners, "blue", "$1 at the end.", "best"),
+        sentence(tied, "blue", "No arm has a better $1 than all others at the end.", "measure"),
+    )
+    other_objectives = final("swarmlab_arm_objective", f'{ARMS},measure!="imbalance_tasks"')
     return [
         sentence(
             f"{imbalances} and on () count({imbalances}) == 1",
@@ -183,6 +197,7 @@ def _unjudged_sentences() -> list[str]:
             "$1 is the only arm. 'swarmlab ab' and --shadow compare it with another strategy.",
             "title",
         ),
+        f"({by_objective} and on () {other_objectives})",
         sentence(f"count({least}) > 1", "blue", "No arm spreads the tasks more evenly than all others at the end."),
         sentence(least, "blue", "$1 spreads the tasks most evenly at the end.", "title"),
         sentence(
@@ -201,12 +216,18 @@ def verdict(*unjudged: str) -> stat.Panel:
     rest = number_sentence(
         more, "text", "There are $1 more candidates, none worse than these. See 'All verdicts' below."
     )
+    colours: dict[str, Colour] = {**_VERDICTS, "none": "blue"}
+    headlines = (
+        sentence(stored(_LINES, f'{RUN},part="headline",verdict="{verdict}"'), colour, "$1", "text")
+        for verdict, colour in colours.items()
+    )
     return sentences(
         "Verdict",
-        "The sentences of 'swarmlab ab', the worst first. Red: worse, or a run failed. Yellow: more seeds are needed. "
-        "Blue: as good, or within the gates. Green: better.",
+        "The headline of 'swarmlab ab'. Red: worse, or a run failed. Yellow: more seeds are needed. "
+        "Blue: as good, within the thresholds, or several candidates. Green: better.",
         first_of(
-            any_of(worst, rest),
+            any_of(*headlines),
+            any_of(worst, rest),  # Runs of earlier versions have no headline.
             verdicts,
             *unjudged,
             sentence(
@@ -215,8 +236,34 @@ def verdict(*unjudged: str) -> stat.Panel:
                 "No run at the end of this time range. Open the link that --grafana prints, or one under 'Other runs'.",
             ),
         ),
-        height=5,
+        height=4,
         size=16,
+    )
+
+
+def results() -> table.Panel:
+    """Return the table of the report. Without one, it has the arms' measures at the end."""
+    ends = f"round({final('swarmlab_arm_measure', ARMS)}, 0.001)"
+    texts = f'count_values by (measure, title) ("cell", {ends})'
+    is_objective = f"{texts} and on (measure) {final('swarmlab_arm_objective', ARMS)}"
+    ordered = any_of(f"0 * ({is_objective})", texts)
+    unjudged = with_label(with_label(ordered, "row", "$1 at the end", "measure"), "column", "$1", "title")
+    about = "Each arm's mean over all seeds, and a candidate's change from the baseline with its confidence interval."
+    return text_matrix(
+        "Results", about, first_of(stored("swarmlab_experiment_cell_position", RUN), unjudged), "Metric"
+    ).height(7)
+
+
+def notes() -> stat.Panel:
+    """Return the notes of the report, and what was run."""
+    lines = "sort(max by (text) (" + stored(_LINES, f'{RUN},part="note"') + f")) * 0 + {COLOURS.index('text')}"
+    nothing = sentence(ALWAYS, "text", "This run has no notes. See the details below.")
+    return sentences(
+        "Notes",
+        "Likely bugs come first. The curves show the first seed.",
+        first_of(f"({lines})", nothing),
+        height=4,
+        size=13,
     )
 
 

@@ -6,7 +6,19 @@ from panels import bars, board, label_variable, matrix, ordered_variable, repeat
 from promql import any_of, sentence, stored, with_label
 
 from boards.arms import THIS, arm_variable, load_variable, loads, placements
-from boards.compare import ARMS, JOB_SHARES, RUN, all_verdicts, conditions, over_time, runs, scorecard, verdict
+from boards.compare import (
+    ARMS,
+    JOB_SHARES,
+    RUN,
+    all_verdicts,
+    conditions,
+    notes,
+    over_time,
+    results,
+    runs,
+    scorecard,
+    verdict,
+)
 from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
 
 
@@ -25,11 +37,13 @@ def create_board() -> Dashboard:
     return (
         board("queues", "Compare queues", about, variables, "")
         .with_panel(verdict(alone))
-        .with_panel(conditions())
+        .with_panel(results())
+        .with_panel(notes())
         .with_panel(
             over_time("wait_seconds_mean", "Of all jobs that have started until then.", "Mean wait so far").unit("s")
         )
         .with_panel(over_time("jobs_waiting", "Jobs that wait, also after a preemption.", "Length of the queue"))
+        .with_panel(conditions())
         .with_panel(scorecard(_whole_run_cells()).height(8))
         .with_row(Row("Waits"))
         .with_panel(_wait_statistics())

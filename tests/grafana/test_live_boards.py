@@ -291,3 +291,20 @@ def test_without_a_cluster_the_boards_name_the_remedy(tmp_path: Path) -> None:
             assert "green" not in colours_of_stats(board)
         [sentence] = OpenBoard(server, "compare", time.time() - 1800).last("Verdict")
         assert "Open the link that --grafana prints" in sentence
+
+
+def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
+    hook = "def swarmlab_measure(cluster): return {'idle': (sum(not node.tasks for node in cluster.nodes), 'higher')}"
+    (tmp_path / "idle.py").write_text(f"from swarmlab.plugin import hookimpl\n@hookimpl\n{hook}")
+    start = time.time()
+    with (
+        local_cluster("--plugin", str(tmp_path / "idle.py"), "--shadow", "binpack") as live,
+        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+    ):
+        live.type("service create --wait --name web --replicas 4 --reserve-cpu 1 nginx")
+
+        def the_shadow_wins() -> None:
+            wanted = f"binpack (shadow {live.cluster}) has the best idle at the end."
+            assert [*OpenBoard(server, "compare", start).last("Verdict")] == [wanted]
+
+        eventually(the_shadow_wins)

@@ -73,8 +73,10 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
         board = open_link(server, link)
         assert board.options["arm"] == ["spread (baseline)", "binpack"]
         assert board.options["measure"] == ["packing"]
-        sentences = " ".join(comparison[key] for key in ("summary", "first_difference", "wait_cause"))
-        assert board.colours("Verdict") == {sentences: "green"}
+        assert board.colours("Verdict") == {comparison["summary"]: "green"}
+        cells = {(one.labels["row"], one.labels["column"]): one.labels["cell"] for one in board.series("Results")}
+        assert f"instead of {cells.pop(('packing density', 'spread'))}." in comparison["summary"]
+        assert re.fullmatch(r"[\d.]+ % · \+.*\) · better", *cells.values())
         [conditions] = board.last("How it was judged")
         assert re.search("95 % confidence.*6 seeds", conditions)
         rows = {re.split(r"[ ,]", row)[1]: cells for row, cells in board.cells("Scorecard").items()}
@@ -139,7 +141,7 @@ def test_the_board_names_the_aim_once_and_the_price(tmp_path: Path) -> None:
         board = open_link(server, link)
         texts = [*board.last("Verdict"), *board.last("How it was judged")]
         [moves] = [cells for row, cells in board.cells("Scorecard").items() if row.startswith("rebalance: moves")]
-    assert " ".join(texts).count("The assumed aim") == 1
+    assert " ".join(texts).count("The assumed objective") == 1
     assert verdict_of(board, "Scorecard", moves) == "the price"
 
 
@@ -157,11 +159,13 @@ def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
     assert result.code == 7
     with compose_prometheus(tmp_path) as server:
         board = OpenBoard.of_link(server, re.findall(r"http://\S+", result.out)[0])
-        (failed, red), (worse, also_red), (rest, _) = board.colours("Verdict").items()
-        assert failed.startswith("bad failed at 6 seeds. ")
-        assert worse.startswith("spread is worse than random")
-        assert red == also_red == "red"
-        assert rest.startswith("There are 2 more candidates, none worse than these.")
+        [(headline, colour)] = board.colours("Verdict").items()
+        assert (headline.startswith("Best for packing"), "Worse than random: spread." in headline, colour) == (
+            True,
+            True,
+            "red",
+        )
+        assert next(iter(board.last("Notes"))).startswith("Failed: bad at seed 1 and 5 more")
         verdicts = [verdict_of(board, "All verdicts", cells) for _, cells in ordered_rows(board, "All verdicts")]
         assert verdicts == ["failed", "worse", "better", "better"]
         assert ordered_rows(board, "Scorecard")[0][0].startswith("spread: packing")
@@ -184,7 +188,7 @@ def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) ->
     ]
     assert all(verdict.endswith(", does not count") for _, verdict in shown[5:])
     failed, unclear, _, moves, value = (cells for _, cells in rows[:5])
-    assert failed["Relative change"] == unclear["Relative change"] == pytest.approx(1.526, abs=0.001)
+    assert failed["Relative change"] == unclear["Relative change"] == pytest.approx(1.744, abs=0.001)
     assert failed["Interval from"] > 0.05
     assert unclear["Interval from"] < 2 <= round(unclear["Interval to"], 6)
     assert moves["Difference"] == moves["Diff. to"] == 0
@@ -396,7 +400,7 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
         assert board.options["load"] == ["Usage", "Reservation"]
         assert sorted(board.last("Usage on each node: binpack").values()) == [0, 1.5]
         assert sorted(board.colours("Usage on each node: binpack").values()) == ["#d9d9d9", "red"]
-        assert list(board.panels)[:5] == ["Verdict", "How it was judged", "cold", "whole", "Scorecard"]
+        assert list(board.panels)[:5] == ["Verdict", "Results", "Notes", "cold", "whole"]
         assert (board.last("cold")["binpack"], board.last("whole")["whole run: binpack"]) == (-2, 7)
 
 

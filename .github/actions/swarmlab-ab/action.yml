@@ -34,6 +34,12 @@ inputs:
   report-only:
     description: If `true`, a worse or inconclusive verdict does not fail the job.
     default: "false"
+  inconclusive:
+    description: If `warn`, an inconclusive verdict gives a warning. If `fail`, it fails the job.
+    default: fail
+  accept-metrics:
+    description: If `true`, the objective and the custom metrics come from the pull request, not from `baseline-ref`.
+    default: "false"
   comment:
     description: If `false`, the report is only in the job summary.
     default: "true"
@@ -80,6 +86,8 @@ runs:
         AB_ARGUMENTS: ${{ inputs.arguments }}
         AB_NAME: ${{ inputs.name }}
         AB_REPORT_ONLY: ${{ inputs.report-only }}
+        AB_INCONCLUSIVE: ${{ inputs.inconclusive }}
+        AB_ACCEPT_METRICS: ${{ inputs.accept-metrics }}
         AB_COMMENT: ${{ inputs.comment }}
         AB_TOKEN: ${{ inputs.token }}
     - name: Keep the reports

@@ -22,6 +22,9 @@ MARKER = "<!-- swarmlab-ab -->"
 SUMMARY_LIMIT = 1 << 20
 #: Exit codes of verdicts that `report-only` ignores. Any other means that the comparison itself failed.
 IGNORED_CODES = (1, 3)
+INCONCLUSIVE_CODE = 3
+#: The `basis` of a comparison whose results have changed, while the baseline has nothing by which to judge that.
+UNJUDGED = "unjudged change"
 
 
 def command(env: Mapping[str, str], folder: Path) -> list[str]:
@@ -48,6 +51,8 @@ def command(env: Mapping[str, str], folder: Path) -> list[str]:
         words += ["--plugin" if has_ref else "--candidate-plugin", plugin]
     if has_ref and "--allow-new" not in given:
         words.append("--allow-new")
+    if has_ref and env.get("AB_ACCEPT_METRICS") == "true" and "--accept-metrics" not in given:
+        words.append("--accept-metrics")
     words += arguments
     for flag, name in (("markdown", "md"), ("html", "html"), ("junit", "xml"), ("json", "json")):
         words += [f"--{flag}", str(folder / f"report.{name}")]
@@ -60,6 +65,9 @@ def _list_lines(text: str) -> list[str]:
 
 def main(env: Mapping[str, str]) -> int:
     """Return the exit code of the step."""
+    if (inconclusive := env.get("AB_INCONCLUSIVE") or "fail") not in ("fail", "warn"):
+        annotate("error", f"The input inconclusive is {inconclusive!r}, wanted: fail or warn.")
+        return 2
     folder = Path(tempfile.mkdtemp(prefix="swarmlab-ab-", dir=env.get("RUNNER_TEMP")))
     code = subprocess.run(command(env, folder), check=False).returncode  # noqa: S603
     report = folder / "report.md"
@@ -76,10 +84,28 @@ def main(env: Mapping[str, str]) -> int:
     _append(env.get("GITHUB_STEP_SUMMARY"), text.encode()[:SUMMARY_LIMIT].decode(errors="ignore") + "\n")
     if env.get("AB_COMMENT", "true") == "true":
         print(comment(text, env))
+    comparisons = [each for one in result.get("reports", [result]) for each in one.get("comparisons", ())]
+    for warning in dict.fromkeys(text for each in comparisons for text in each.get("warnings", ())):
+        annotate("warning", warning)
+    if (
+        code == INCONCLUSIVE_CODE
+        and inconclusive == "warn"
+        and all(each.get("basis") != UNJUDGED for each in comparisons)
+    ):
+        losses = dict.fromkeys(
+            each.get("possible_loss") or each["summary"] for each in comparisons if each["verdict"] == verdict
+        )
+        annotate("warning", " ".join(["The verdict is inconclusive.", *losses]))
+        return 0
     if env.get("AB_REPORT_ONLY") == "true" and code in IGNORED_CODES:
         print(f"::notice title=swarmlab ab::The verdict is {verdict}; it is only reported.")
         return 0
     return code
+
+
+def annotate(level: str, text: str) -> None:
+    """Print an annotation of the job. Its text cannot begin another workflow command."""
+    print(f"::{level} title=swarmlab ab::{' '.join(text.replace('%', '%25').split())}")
 
 
 def clean_name(name: str) -> str:

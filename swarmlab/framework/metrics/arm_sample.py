@@ -45,12 +45,17 @@ class ArmSample(api.Value, frozen=True, kw_only=True):
     services: Mapping[str, Mapping[str, int]]
     #: {"reservation" or "usage": {name of a node: the larger of its shares of CPU and memory}}, as far as there is any.
     loads: Mapping[str, Mapping[str, float]] = {}
+    #: {measure that is an objective of the arm: "lower" or "higher"}
+    objectives: Mapping[str, str] = {}
 
     def to_metrics(self, labels: ArmLabels, position: int) -> dict[str, dict[Labels, float]]:
         """Return the series. The dashboards order the arms by `position`."""
         return {
             "swarmlab_arm_position": {labels: position},
             "swarmlab_arm_measure": {(*labels, name): value for name, value in self.measures.items()},
+            "swarmlab_arm_objective": {
+                (*labels, name): 1 if better == "higher" else -1 for name, better in self.objectives.items()
+            },
             "swarmlab_arm_node_tasks": {(*labels, node): tasks for node, tasks in self.nodes.items()},
             "swarmlab_arm_node_load_ratio": {
                 (*labels, node, load): share for load, nodes in self.loads.items() for node, share in nodes.items()

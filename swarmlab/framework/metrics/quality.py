@@ -6,6 +6,7 @@ number of typical kinds of tasks. If there is nothing to measure, the result is 
 Arrays of nodes may have a further first axis for several samples. The result then has a value for each sample.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 import numpy as np
@@ -52,6 +53,20 @@ def imbalance(load: Floats) -> Floats:
     """Return the coefficient of variation of the nodes' loads; 0 if all are equal, or there is no load."""
     mean = _mean(load)
     return _ratio(np.sqrt(_mean(np.square(load - mean[..., None]))), mean)
+
+
+def density_imbalance(tasks: NDArray[np.float64], sizes: Iterable[NDArray[np.int64]]) -> NDArray[np.float64]:
+    """Return the imbalance of the tasks per unit of capacity. `sizes` has the nodes' totals of each resource.
+
+    Of the resources in which the nodes differ, the one with the lowest imbalance counts: either may be the scarce one.
+    """
+    least = np.full(tasks.shape[:-1], np.inf)
+    for size in sizes:
+        differs = (size != size[..., :1]).any(axis=-1) & (size > 0).all(axis=-1)
+        if differs.any():
+            density = tasks * size.max() / np.maximum(size, 1)
+            least = np.where(differs, np.minimum(least, imbalance(density)), least)
+    return np.where(np.isfinite(least), least, imbalance(tasks))
 
 
 def peak(load: Floats) -> Floats:

@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple, TypeAlias
 from swarmlab import api
 from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
+    DENSITY,
     EXCESS,
     LOST_WORK,
     better_direction,
@@ -31,17 +32,17 @@ class _GeneralAim(NamedTuple):
 #: Work comes first in both: tasks that the baseline never starts change the load, which is no loss.
 GENERAL_AIMS = {
     "spread": _GeneralAim(
-        "an even load",
+        "load balance",
         (
             LOST_WORK,
             EXCESS,
             ("overloaded_time",),
             ("imbalance_measured_cpu", "imbalance_measured_memory", "headroom_measured_*"),
             ("imbalance_*",),
-            ("imbalance_tasks",),
+            (DENSITY, "imbalance_tasks"),
         ),
     ),
-    "pack": _GeneralAim("a dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
+    "pack": _GeneralAim("dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
 }
 #: First words of the metrics above that describe the load as a share.
 SHARES_OF_AIMS = ("imbalance", "headroom", "packing")
@@ -147,6 +148,7 @@ def find_levels(aim: str, runs: RunMeasures) -> AimLevels:
     found: list[list[str]] = [[] for _ in levels]
     for metric in runs.metrics:
         pattern = metric if metric in places else next((one for one in places if fnmatchcase(metric, one)), "")
-        if pattern and metric not in runs.directions:
+        is_replaced = metric == "imbalance_tasks" and DENSITY in runs.metrics
+        if pattern and metric not in runs.directions and not is_replaced:
             found[places[pattern]].append(metric)
     return found

@@ -36,6 +36,7 @@ from swarmlab.laboratory.ab.verdict_rule import (
 )
 from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
+    ESTIMATES,
     UNDONE_WORK,
     Measure,
     better_direction,
@@ -136,6 +137,10 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     standstill: str = ""
     #: A sentence that says why the verdict is "same", unless another one does.
     why_same: str = ""
+    #: Sentences about the experiment itself: metrics that were changed or have no value, and a missing objective.
+    warnings: tuple[str, ...] = ()
+    #: If it is inconclusive, a sentence with the largest loss that is not ruled out; or empty.
+    possible_loss: str = ""
     #: For a stack, a manifest or an inventory: how to run the arm that wins. Empty if none does.
     winner_commands: tuple[ClusterCommands, ...] = ()
 
@@ -317,8 +322,12 @@ def compare_arms(
     measures = list(filter(None, map(roles.find_measure, roles.shared)))
     can_decide = roles.roles.keys() | UNDONE_WORK | gated
     effects: list[MetricChange] = []
-    for decides in (True, False):
-        family = [measure for measure in measures if (measure.name in can_decide) == decides]
+    others = [measure for measure in measures if measure.name not in can_decide]
+    for family in (
+        [measure for measure in measures if measure.name in can_decide],
+        [measure for measure in others if measure.name not in ESTIMATES],
+        [measure for measure in others if measure.name in ESTIMATES],  # Only some outputs have these.
+    ):
         effects += measure_changes(pairs, family, seen, planned, error, rules.floor)
     effects += [measure_without_verdict(pairs, one) for one in roles.shared if not roles.find_measure(one)]
     effects = [

@@ -1,7 +1,7 @@
 """Turns arms and settings into the plan of a comparison, with its default workload and metrics."""
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -10,6 +10,7 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
+from swarmlab.laboratory.ab.regression import is_later_version
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
@@ -19,8 +20,12 @@ from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.sources import as_pool, is_recorded, open_machines, window_length
 from swarmlab.plugin import Catalog, Host, Strategy
 from swarmlab.plugin.hosting.hook_implementations import is_site_model
-from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.loading import is_file, load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.registry import MOVER
+
+if TYPE_CHECKING:
+    from swarmlab.laboratory.experiment.versions import CodeVersion
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"
@@ -63,6 +68,10 @@ class ArmTraits(NamedTuple):
     placing: tuple[object, ...] = ()
     #: {file of a strategy: its `name`}, unless it is that of an installed one, from which it may derive.
     names: Mapping[str, str] = {}
+    #: As in `Run`.
+    checkout: Checkout | None = None
+    #: As in `TrialPlan`.
+    needs_objective: bool = False
 
 
 class ConflictingSettings(api.InvalidSpec):
@@ -81,13 +90,14 @@ class TrialRequest(api.Value, frozen=True, kw_only=True):
     windows: int | None
     first_seed: int | None
     all_seeds: bool
+    accepts_metrics: bool = False
 
 
 def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[ArmTraits]) -> TrialPlan:
     """Return the plan for the result of `prepare_arms`. Raises InvalidSpec."""
     setting, notes = request.setting, []
     if not setting.workload:
-        setting = _with_default_workload(setting, arms, traits)
+        setting = _with_default_workload(request, arms, traits)
         if setting.workload == WORKLOAD and any(own.plans_batches for own in traits):
             if request.metrics or request.gates:  # Their limits were chosen for that workload.
                 notes.append(_ONE_AT_A_TIME)
@@ -107,9 +117,13 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         confidence=request.confidence or 0.95,
         aim=_choose_usual_aim(arms, traits),
     )
+    setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
     return TrialPlan(
         arms=arms,
-        setting=replace(setting, measures=_common_measures(traits)),
+        setting=setting,
+        measure_owners=owners,
+        accepts_metrics=request.accepts_metrics,
+        needs_objective=traits[0].needs_objective,
         seeds=request.windows or request.seeds or SEEDS,
         first_seed=1 if request.first_seed is None else request.first_seed,
         rules=rules,
@@ -128,13 +142,16 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     )
 
 
-def _with_default_workload(setting: Run, arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> Run:
+def _with_default_workload(request: TrialRequest, arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> Run:
     """Return the setting with a workload on which the arms can show what they do."""
+    setting = request.setting
     if setting.cluster:
         raise ConflictingSettings("--cluster needs --workload")
     if any(arm.queue for arm in arms):
         return replace(setting, cluster=JOB_CLUSTER, workload=JOB_WORKLOAD)
-    if any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits):
+    # Named metrics and gates keep the workload for which they were chosen.
+    moves = not (request.metrics or request.gates) and any(own.moves_tasks for own in traits)
+    if moves or any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits):
         return replace(setting, workload=MOVE_WORKLOAD, horizon=setting.horizon or MOVE_HORIZON)
     return replace(setting, cluster=CLUSTER, workload=WORKLOAD)
 
@@ -148,12 +165,25 @@ def _choose_usual_aim(arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> str:
     return "pack" if next((own.aim for own in traits if own.aim is not None), None) == "pack" else "spread"
 
 
-def _common_measures(traits: Sequence[ArmTraits]) -> dict[str, Mapping[str, str]]:
-    """Return `Run.measures`: nothing if all arms have the same, else each plugin as the first arm with it has it."""
-    if all(own.measures == traits[0].measures for own in traits):
-        return {}
-    by_name = {to_plugin_name(spec): (spec, given) for own in traits[::-1] for spec, given in own.measures.items()}
-    return dict(by_name.values())
+def _with_measures(
+    setting: Run, arms: Sequence[Arm], traits: Sequence[ArmTraits], *, accepts_metrics: bool
+) -> tuple[Run, dict[str, str]]:
+    """Return the setting with the plugins that measure all arms, and `TrialPlan.measure_owners`.
+
+    Each plugin is as the first arm with it has it. There are none if all arms have the same.
+    """
+    if all((own.measures, own.checkout) == (traits[0].measures, traits[0].checkout) for own in traits):
+        return setting, {}
+    owners, checkout = dict[str, str](), None
+    current, committed = dict[str, Mapping[str, str]](), dict[str, Mapping[str, str]]()
+    for arm, own in [*zip(arms, traits, strict=True)][int(accepts_metrics) :]:
+        if is_later_version(arms[0], arm) and not accepts_metrics:
+            continue
+        for spec, options in own.measures.items():
+            if owners.setdefault(to_plugin_name(spec), arm.name) == arm.name:
+                checkout = checkout or own.checkout
+                (committed if own.checkout else current)[spec] = options
+    return replace(setting, measures=current, baseline_measures=committed, baseline_checkout=checkout), owners
 
 
 def _check_sites(clusters: Sequence[str]) -> None:
@@ -172,18 +202,23 @@ def prepare_arms(
     limits: CandidateLimits,
     workloads: Sequence[str],
     catalog: Catalog | None = None,
+    versions: Mapping[str, "CodeVersion"] | None = None,
 ) -> tuple[tuple[Arm, ...], list[ArmTraits]]:
     """Load and name the arms, and return them with their traits. An invalid one raises now, before any run.
 
     `common` are the parameters that were set for all arms. `catalog` has the caller's own strategies and plugins.
+    `versions` has the commit of each `ref`.
     """
     for cluster in dict.fromkeys(arm.cluster for arm in arms if arm.cluster):
         open_machines(cluster)  # Raises its error before any run.
-    traits = [_load_traits(_without_other_queues(arm, arms, common), limits, catalog) for arm in arms]
+    traits = [
+        _load_traits(_without_other_queues(arm, arms, common), limits, catalog, (versions or {}).get(arm.ref))
+        for arm in arms
+    ]
     # The names come first, so that none has a setting of `--set`.
     arms = name_arms(
         (replace(arm, is_site_model=own.is_site_model) for arm, own in zip(arms, traits, strict=True)),
-        {name for own in traits for name in own.moving_plugins},
+        {name for own in traits if not own.checkout for name in own.moving_plugins},
         {spec: name for own in traits for spec, name in own.names.items()},
     )
     arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
@@ -212,20 +247,16 @@ def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, st
     return replace(arm, parameters=dict(pair for pair in arm.parameters.items() if pair not in foreign))
 
 
-def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> ArmTraits:
+def _load_traits(
+    arm: Arm, limits: CandidateLimits, catalog: Catalog | None, version: "CodeVersion | None"
+) -> ArmTraits:
     """Load an arm. An invalid one raises now, not at each seed."""
-    if arm.ref:  # Its code cannot be loaded here, but a shipped queue models the same in each version.
-        shipped = load_installed(shipped=True)
-        queues = [load_plugin(spec, shipped)[0] for spec in queue_specs(arm.queue) if spec in shipped.plugins]
-        return ArmTraits(any(map(is_site_model, queues)))
-    with open_host(arm.run(Run(workload="", strategy="", limits=limits), 0), own=catalog) as host:
+    run = arm.run(Run(workload="", strategy="", limits=limits), 0)
+    run = version.run(run) if version else run
+    if arm.ref and (version is None or version.has_swarmlab):
+        return _load_foreign_traits(run)
+    with open_host(run, own=catalog) as host:
         settings = find_settings(arm.parameters, host)
-        measures = {
-            host.registry.sources.plugins.get(name, name): {
-                key: value for key, value in arm.parameters.items() if key.startswith(f"{name}.")
-            }
-            for name in (one.plugin for one in host.hooks.measures)
-        }
         return ArmTraits(
             is_site_model=host.hooks.has_site_model,
             aim=host.strategy.aim,
@@ -233,15 +264,45 @@ def _load_traits(arm: Arm, limits: CandidateLimits, catalog: Catalog | None) -> 
             switches_machines=bool(host.hooks.powers),
             settings=settings,
             moving_plugins=host.registry.moving_plugins,
-            measures=measures,
+            measures=_find_measures(run, host),
+            checkout=run.checkout,
+            needs_objective=bool(arm.ref) and _needs_objective(arm, host),
             plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
-            placing=_describe_placing(arm, host),
+            placing=() if arm.ref else _describe_placing(arm, host),
             names={
                 spec: one.name
                 for one, spec in host.registry.started_strategies
                 if spec and one.name not in host.registry.catalog.strategies
             },
         )
+
+
+def _load_foreign_traits(run: Run) -> ArmTraits:
+    """Return what is known about an arm with another version of swarmlab, of which only files can be loaded here."""
+    shipped = load_installed(shipped=True)
+    queues = [load_plugin(spec, shipped)[0] for spec in queue_specs(run.queue) if spec in shipped.plugins]
+    files = Run(workload="", strategy="spread", plugins=(*filter(is_file, run.plugins),), checkout=run.checkout)
+    with open_host(replace(files, limits=run.limits)) as host:
+        measures = _find_measures(run, host)
+    # A shipped queue models the same in each version.
+    return ArmTraits(any(map(is_site_model, queues)), measures=measures, checkout=run.checkout)
+
+
+def _find_measures(run: Run, host: Host) -> dict[str, Mapping[str, str]]:
+    """Return `ArmTraits.measures`."""
+    return {
+        host.registry.sources.plugins.get(name, name): {
+            key: value for key, value in run.parameters.items() if key.startswith(f"{name}.")
+        }
+        for name in (one.plugin for one in host.hooks.measures)
+    }
+
+
+def _needs_objective(arm: Arm, host: Host) -> bool:
+    """Return whether the arm has own code whose purpose the aim of a strategy does not tell. A queue's is known."""
+    if arm.queue or (is_file(arm.strategy) and host.strategy.aim not in ("", "none")):
+        return False
+    return is_file(arm.strategy) or not load_installed(shipped=True).plugins.keys() >= set(arm.plugins)
 
 
 def _is_about_power(arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> bool:

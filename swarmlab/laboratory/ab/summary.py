@@ -1,5 +1,6 @@
 """The sentences that state the verdict of a comparison, with its reason, its price, its aim and its caveats."""
 
+import math
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -8,7 +9,14 @@ from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, has_jobs, metric_family, metric_info
+from swarmlab.laboratory.experiment.measures import (
+    ADVISORY,
+    ESTIMATES,
+    describe_metric,
+    has_jobs,
+    metric_family,
+    metric_info,
+)
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2
@@ -21,7 +29,7 @@ _PREFERRED = ("node_hours", "packing", "nodes_used", "imbalance_cpu", "imbalance
 def verdict_sentence(
     comparison: Comparison, baseline: str, *, has_windows: bool = False, same_tasks: bool = False
 ) -> str:
-    """Return a text such as `new is worse than old: the number of moved tasks is 12 instead of 3`.
+    """Return a text such as `new is worse than old: move count is 12 instead of 3`.
 
     Its first sentence has the verdict, its reason and what weakens the comparison. Each large loss has a further one.
     """
@@ -52,13 +60,13 @@ def with_aim_summary(comparison: Comparison) -> Comparison:
     words = join_texts([_describe_wanted(name) for name in aim.names])
     if aim.source == "assumed":
         origin = f", which is that of {join_texts(aim.owners)}" if aim.owners else ""
-        first, other = f"The assumed aim is {words}{origin}", "spread" if "pack" in aim.names else "pack"
+        first, other = f"The assumed objective is {words}{origin}", "spread" if "pack" in aim.names else "pack"
         if has_jobs([effect.metric for effect in comparison.effects]):
             other = "wait_seconds_max:lower"
         remedy = f'Name another with --metric, the line aim = "{other}" or the hook swarmlab_measure'
     else:
         origin = f", as declared by {join_texts(aim.owners)}" if aim.owners else ""
-        first, remedy = f"The aim is {words}{origin}", "Name another with --metric"
+        first, remedy = f"The objective is {words}{origin}", "Name another with --metric"
     if aim.beside:
         first += f", and also {join_texts([_describe_wanted(name) for name in aim.beside])}"
     metric, suggestion = _suggest_metric(comparison)
@@ -80,7 +88,11 @@ def _suggest_metric(comparison: Comparison) -> tuple[str, str]:
     judged = {metric_family(effect.metric) for effect in comparison.effects if effect.role}
     gains = []
     for effect in comparison.effects:
-        if effect.role or effect.metric in ADVISORY or (metric_family(effect.metric) in judged and not effect.is_own):
+        if (
+            effect.role
+            or effect.metric in (*ADVISORY, *ESTIMATES)
+            or (metric_family(effect.metric) in judged and not effect.is_own)
+        ):
             continue
         is_great = effect.difference and (effect.change is None or abs(effect.change) >= _GREAT_CHANGE)
         # These have no direction, and so no verdict.
@@ -98,7 +110,19 @@ def summary_lines(comparison: Comparison) -> list[str]:
     """Return the summary with a line for the verdict, and one for each large loss, the aim and each explanation."""
     losses = _loss_sentences(comparison)
     first = comparison.summary.removesuffix(" ".join(losses)).rstrip()
-    return list(filter(None, [first, *losses, comparison.aim_summary, *comparison.explanations]))
+    return list(
+        filter(
+            None,
+            [
+                first,
+                *comparison.warnings,
+                comparison.possible_loss,
+                *losses,
+                comparison.aim_summary,
+                *comparison.explanations,
+            ],
+        )
+    )
 
 
 def _loss_sentences(comparison: Comparison) -> list[str]:
@@ -169,7 +193,7 @@ def _describe_gain_so_far(effects: Sequence[MetricChange]) -> str:
     if certain := _describe_changes([effect for effect in effects if effect.verdict == BETTER]):
         return certain
     seen = _describe_changes([effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor])
-    return seen and f"{seen}, which may be chance"
+    return seen and f"{seen}, which is not statistically significant"
 
 
 def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -192,6 +216,28 @@ def _describe_possible_gain(effect: MetricChange) -> str:
     return effect.metric if amount is None else f"{effect.metric} by up to {format_amount(abs(amount))}"
 
 
+def describe_possible_loss(comparison: Comparison) -> str:
+    """Return `Comparison.possible_loss`: the worst end among the intervals that leave the verdict open."""
+    effects = [one for one in comparison.judged if one.may_be_worse or one.verdict == WORSE]
+    if comparison.gates:
+        effects = [one.effect for one in comparison.gate_figures if one.verdict == INCONCLUSIVE]
+    if comparison.verdict != INCONCLUSIVE or not effects:
+        return ""
+    ends = [
+        (one, *((one.change_high, one.high) if one.better == "lower" else (one.change_low, one.low))) for one in effects
+    ]
+    effect, share, amount = max(ends, key=lambda end: (end[2] is not None, math.inf if end[1] is None else abs(end[1])))
+    name, info = describe_metric(effect.metric, is_own=effect.is_own), metric_info(effect.metric, is_own=effect.is_own)
+    if amount is None:
+        return f"Too few seeds differ to bound the loss; so far, {describe_change(effect)}."
+    size = (
+        f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{info.unit}"
+    )
+    unbounded = [describe_metric(one.metric, is_own=one.is_own) for one, _, end in ends if end is None]
+    rest = f" Too few seeds differ to bound {join_texts(unbounded)}." if unbounded else ""
+    return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"
+
+
 def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
     name = comparison.candidate
     wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
@@ -200,18 +246,18 @@ def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[st
     changes = _describe_changes([figure.effect for figure in figures])
     if comparison.verdict == SAME:
         if len(limits) > _METRICS:
-            return [f"{name} keeps all {len(limits)} limits against {baseline}"]
-        return [f"{name} keeps {join_texts(limits)} against {baseline}: {changes}"]
+            return [f"{name} passes all {len(limits)} thresholds against {baseline}"]
+        return [f"{name} passes {join_texts(limits)} against {baseline}: {changes}"]
     if comparison.verdict == WORSE:
-        return [f"{name} breaks {join_texts(limits)} against {baseline}: {changes}"]
-    unclear = f"It is unclear whether {name} keeps {join_texts(limits)} against {baseline}: {changes}"
+        return [f"{name} fails {join_texts(limits)} against {baseline}: {changes}"]
+    unclear = f"It is unclear whether {name} passes {join_texts(limits)} against {baseline}: {changes}"
     return [unclear, f"More {more} are needed"]
 
 
 def _describe_changes(effects: Sequence[MetricChange]) -> str:
-    """Describe one metric of each kind, at most `_METRICS`, those with the largest relative change first."""
+    """Describe one metric of each kind, at most `_METRICS`, custom metrics and the largest changes first."""
     kinds: dict[str, MetricChange] = {}
-    for effect in sorted(effects, key=_order_by_change):
+    for effect in sorted(effects, key=lambda one: (not one.is_own, _order_by_change(one))):
         kinds.setdefault(effect.metric.partition("_")[0], effect)
     return join_texts([describe_change(effect) for effect in list(kinds.values())[:_METRICS]])
 
@@ -221,7 +267,7 @@ def _order_by_change(effect: MetricChange) -> float:
 
 
 def describe_change(effect: MetricChange) -> str:
-    """Return the change of a metric in words, such as `the number of moved tasks is 12 instead of 3`."""
+    """Return the change of a metric in words, such as `move count is 12 instead of 3`."""
     info = metric_info(effect.metric, is_own=effect.is_own)
     new, old = (format_amount(info.factor * value) for value in (effect.candidate, effect.baseline))
     return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} instead of {old}{info.unit}"

@@ -15,6 +15,7 @@ from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compa
 from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
+from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
     LIMITED,
     ReplayGap,
@@ -25,7 +26,12 @@ from swarmlab.laboratory.ab.site_replay import (
     to_mean_waits,
     to_metric_name,
 )
-from swarmlab.laboratory.ab.summary import describe_objection, verdict_sentence, with_aim_summary
+from swarmlab.laboratory.ab.summary import (
+    describe_objection,
+    describe_possible_loss,
+    verdict_sentence,
+    with_aim_summary,
+)
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
@@ -66,6 +72,12 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     is_about_power: bool = False
     #: What the commit of the baseline lacks, if it runs the current code for that reason.
     missing: str = ""
+    #: {plugin that measures all arms: the arm whose version and options it has}
+    measure_owners: Mapping[str, str] = {}
+    #: Whether a later version of the baseline supplies the objective and the custom metrics.
+    accepts_metrics: bool = False
+    #: Whether the baseline has plugins or a strategy without an aim, which the objective of `spread` need not fit.
+    needs_objective: bool = False
 
     @property
     def has_intervals(self) -> bool:
@@ -97,6 +109,8 @@ class SeedMetrics(api.Value, frozen=True, kw_only=True):
     seed: int
     metrics: Mapping[str, float]
     held_back: MoveObstacles = MoveObstacles()
+    #: As in `RunResult`.
+    failed_estimates: tuple[str, ...] = ()
 
 
 def worst_verdict(verdicts: Iterable[str]) -> str:
@@ -122,6 +136,8 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     interrupted: bool = False
     #: Notes of the runs, such as tasks that fit on no machine.
     notes: tuple[str, ...] = ()
+    #: Those of them that point to a bug in a plugin.
+    plugin_notes: tuple[str, ...] = ()
     #: Command that repeats the comparison, and version that ran it.
     command: str = ""
     version: str = ""
@@ -184,6 +200,8 @@ class Trial:
         self._waits: dict[str, dict[int, RunWaits]] = {arm: {} for arm in self._arms}
         self._analyses: list[int] = []
         self._interrupted = False
+        #: As in `Run`. The runs show them.
+        self._stateful: tuple[str, ...] = ()
 
     def run(self, backend: Backend[RunResult], progress: Callable[[float], None] | None = None) -> TrialReport:
         """Run seeds until all verdicts are clear, or all seeds are done. After Ctrl-C, return a partial report.
@@ -208,8 +226,7 @@ class Trial:
         backend.on_progress = show_progress
         try:
             for count in interim_looks(plan.seeds, early=plan.early):
-                before = self._analyses[-1] if self._analyses else 0
-                for job, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
+                for job, result in self._run_seeds(range(plan.first_seed, plan.first_seed + count), backend):
                     self._check(job.arm, result)
                     self._differences.add(
                         job.arm, job.run.seed, result.reasons if isinstance(result, RunResult) else None
@@ -218,7 +235,7 @@ class Trial:
                         self._waits[job.arm][job.run.seed] = summarize_waits(result)
                     if isinstance(result, RunResult) and self._on_result is not None:
                         self._on_result(job.arm, result)
-                    done += 1
+                    done = sum(map(len, self.results.values()))
                     show_progress(0.0)
                     if not self._can_compare():
                         break
@@ -230,6 +247,27 @@ class Trial:
             self._interrupted = True
             return self.report()
         return report
+
+    def _run_seeds(self, seeds: range, backend: Backend[RunResult]) -> Iterator[tuple[RunJob, RunResult | FailedRun]]:
+        """Execute the missing runs. Repeat all if a measuring copy has disagreed with its original."""
+        yield from self._runs.run(seeds, backend)
+        owners = self.plan.measure_owners
+        found = {
+            name
+            for arm in self._arms
+            for run in self.outcomes(arm).values()
+            for name, plugin in (run.reasons.unequal_measures.items() if run.reasons else ())
+            if owners.get(plugin) == arm
+        }
+        if not found.issubset(self._stateful):
+            self._stateful, self._differences = (
+                tuple(sorted(found.union(self._stateful))),
+                DifferenceFinder(self.plan.arms),
+            )
+            for arm, results in self.results.items():
+                for seed in self.outcomes(arm):
+                    del results[seed]
+            yield from self._runs.run(seeds, backend)
 
     def _choose_start(self) -> Literal["input", "events", "empty"]:
         """Return `Run.start` for all arms. A candidate that only places tasks needs some to place."""
@@ -256,7 +294,7 @@ class Trial:
         """
         if comparison.verdict in (BETTER, WORSE) and comparison.basis != BY_PRICE:
             return True
-        if comparison.verdict == SAME and comparison.cannot_differ:
+        if comparison.basis == UNJUDGED or (comparison.verdict == SAME and comparison.cannot_differ):
             return True
         return not comparison.seeds or bool(self._chance(comparison.candidate))
 
@@ -284,7 +322,7 @@ class Trial:
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
-        run = replace(run, reasons=True, start=self._start)
+        run = replace(run, reasons=True, start=self._start, stateful_measures=self._stateful)
         if seed == self.plan.first_seed:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
@@ -295,9 +333,12 @@ class Trial:
             if result.metrics.get("unfinished") and arm != self.plan.arms[0].name:
                 return  # It may lack a metric because of its undone work; `compare_arms` decides.
             for name in self.plan.rules.named_metrics:
+                if name in self._stateful and name not in result.metrics:
+                    raise api.InvalidSpec(_describe_stateful(name, self._arms[arm]))
                 find_metric(name, result.metrics)
             if result.aims and not self.plan.rules.named_metrics:
-                require_known_aims(result.aims.plugins, result.metrics)
+                own = result.reasons.unequal_measures if result.reasons else {}
+                require_known_aims(result.aims.plugins, [*result.metrics, *own])
         elif result.hopeless:
             raise api.InvalidSpec(result.error)
 
@@ -310,6 +351,7 @@ class Trial:
         seeds = {seed for results in self.results.values() for seed in results}
         if self._interrupted:
             seeds.intersection_update(*(self.results[arm] for arm in self._arms if arm not in self._runs.ended))
+        notes = self._notes()
         return TrialReport(
             plan=plan,
             verdict=worst_verdict(comparison.verdict for comparison in comparisons),
@@ -327,13 +369,15 @@ class Trial:
                     seed=seed,
                     metrics=_comparable_metrics(run) | self._wait_metrics(arm.name, seed),
                     held_back=run.held_back,
+                    failed_estimates=run.failed_estimates,
                 )
                 for arm in plan.arms
                 for seed, run in self.outcomes(arm.name).items()
             ),
             seeds=len(seeds),
             interrupted=self._interrupted,
-            notes=(*plan.notes, *self._notes()),
+            notes=(*plan.notes, *notes),
+            plugin_notes=tuple(filter(notes.get, notes)),
         )
 
     def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
@@ -344,10 +388,10 @@ class Trial:
     def _wait_metrics(self, arm: str, seed: int) -> dict[str, float]:
         return {to_metric_name(group): wait for run in self._mean_waits(arm, [seed]) for group, wait in run.items()}
 
-    def _notes(self) -> tuple[str, ...]:
-        """Return the notes of each arm's first run. Those of other seeds are similar."""
+    def _notes(self) -> dict[str, bool]:
+        """Return {note of an arm's first run: whether it is about a plugin}. Those of other seeds are similar."""
         found: dict[tuple[int, str], list[str]] = {}
-        of_input, of_placement = set[str](), set[str]()
+        of_input, of_placement, of_plugins = set[str](), set[str](), set[str]()
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 # The first sentence has the halts and budgets of all seeds.
@@ -355,15 +399,17 @@ class Trial:
                 for note in (note for note in run.notes if not note.endswith(caveats)):
                     found.setdefault((seed, note), []).append(arm.label)
                 of_input.update(run.reasons.input_notes if run.reasons else ())
+                of_plugins.update(run.reasons.plugin_notes if run.reasons else ())
                 of_placement.update(run.reasons.placement_notes if run.reasons else ())
         shared = of_input & {note for (_, note), arms in found.items() if len(arms) == len(self._arms)}
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
             found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
         # A short report has only the first notes.
         ordered = sorted(found.items(), key=lambda item: item[0][1] not in of_placement)
-        return tuple(
-            note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}" for (seed, note), arms in ordered
-        )
+        return {
+            note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}": note in of_plugins
+            for (seed, note), arms in ordered
+        }
 
     def outcomes(self, arm: str) -> dict[int, RunResult]:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
@@ -375,13 +421,16 @@ class Trial:
         _require_places(runs)
         if runs:
             rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
+        aims, is_version = _read_aims(baseline, candidate, runs), is_later_version(baseline, candidate)
+        if is_version and not self.plan.accepts_metrics:
+            aims = aims[0], aims[0]
         comparison = compare_arms(
             candidate.label,
             [(one.metrics, other.metrics) for one, other in pairs.values()],
             seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
             rules=rules,
-            aims=_read_aims(baseline, candidate, runs),
+            aims=aims,
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
@@ -401,8 +450,14 @@ class Trial:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
             comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")
         comparison = replace(comparison, caveats=(*doubts, *losses), losses=losses)
+        comparison = self._without_lacking(comparison, (baseline, candidate), runs)
+        if is_version and runs:
+            needs, accepts = self.plan.needs_objective, self.plan.accepts_metrics
+            comparison = judge_version(comparison, runs, self._stateful, has_own_plugins=needs, is_accepted=accepts)
         if overruled := self._overrule(candidate.name, comparison):
             comparison = overruled
+        elif comparison.basis == UNJUDGED:
+            comparison = replace(comparison, summary=describe_objection(comparison, baseline.label, ""))
         else:
             summary = verdict_sentence(
                 comparison, baseline.label, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
@@ -411,9 +466,33 @@ class Trial:
         return replace(
             with_aim_summary(comparison),
             candidate=candidate.name,  # Only the sentences have its title.
+            possible_loss=describe_possible_loss(comparison) if self.plan.has_intervals else "",
             first_difference=self._differences.describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),
+        )
+
+    def _without_lacking(self, comparison: Comparison, arms: tuple[Arm, Arm], runs: RunPairs) -> Comparison:
+        """Return the comparison with a warning for each custom metric without a value. Without it, none is better."""
+        directions = {name: better for run in chain(*runs) for name, better in run.directions.items()}
+        warnings = {}
+        for pair in runs:
+            for arm, run in zip(arms, pair, strict=True):
+                for name in (name for name in directions if name not in run.metrics and name not in warnings):
+                    if name in self._stateful:
+                        warnings[name] = f"{_describe_stateful(name, arm)}."
+                    elif arm is arms[1] or not arm.ref:  # Otherwise the commit has no such metric yet.
+                        warnings[name] = (
+                            f"{name} is not compared: it has no value for {arm.label} at seed {run.run.seed}."
+                        )
+        comparison = replace(comparison, warnings=tuple(warnings.values()))
+        lacking = [name for name in warnings if directions[name]]
+        if not lacking or self.plan.rules.named_metrics or comparison.identical or comparison.verdict == WORSE:
+            return comparison
+        if not is_later_version(*arms) and comparison.aim is not None and comparison.aim.source == "declared":
+            return comparison
+        return replace(
+            comparison, verdict=INCONCLUSIVE, reason=f"an arm has no value of {', '.join(lacking)}", basis=UNJUDGED
         )
 
     def _describe_doubts(self, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:
@@ -457,6 +536,13 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
+
+
+def _describe_stateful(name: str, arm: Arm) -> str:
+    return (
+        f"{name} has no value for {arm.label}, since it reads the state of a hook that decides. "
+        "Collect that state in swarmlab_observe, which is called in all arms"
+    )
 
 
 def _names_a_mover(arm: Arm) -> bool:

@@ -19,6 +19,7 @@ from swarmlab.framework.process.owned_process import OwnedProcess, Program
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
 from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
@@ -89,7 +90,7 @@ _servers: dict[bool, tuple[object, ForkServer]] = {}
 
 
 @contextmanager
-def open_catalog(specs: Sequence[str], limits: CandidateLimits) -> Iterator[Catalog]:
+def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checkout | None = None) -> Iterator[Catalog]:
     """Yield the catalog for these strategies and plugins. The process that some of them need ends with the context.
 
     Raises:
@@ -109,12 +110,15 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits) -> Iterator[Cata
     if limits.memory and sys.platform != "linux":
         raise api.Unsupported(f"a limit on the memory of a strategy needs Linux; this is {sys.platform}")
     files = tuple(str(Path(split_spec(spec)[0]).absolute()) for spec in specs if is_file(spec))
-    request = ForkRequest(directory=str(Path.cwd()), memory=limits.memory, files=files if limits.confined else None)
+    request = ForkRequest(
+        directory=str(Path.cwd()), memory=limits.memory, files=files if limits.confined else None, checkout=checkout
+    )
+    words = (*PLUGIN_SERVER.words, *([msgspec.json.encode(checkout).decode()] if checkout else []))
     process = PluginProcess(
         lambda: api.Instant(time.monotonic_ns()),
         (lambda connection: ForkedProcess(fork_server(confined=limits.confined), request, connection))
         if sys.platform == "linux"  # A fork with numpy is not safe elsewhere.
-        else PLUGIN_SERVER.start,
+        else Program(words).start,
         CallLimits(call=limits.decision, may_extend=not limits.confined, total=limits.run or None),
     )
     with closing(process):

@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
+from swarmlab.laboratory.experiment.measures import DENSITY
 from swarmlab.plugin import Flags, Floats, Group, Host, Ints, NodeTable, split_device_request
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
@@ -205,7 +206,10 @@ class LoadSeries:
             totals.append(total)
             frees.append(free.sum(axis=1))
         if self._all_series:
-            series["imbalance_tasks"] = quality.imbalance(np.array([sample.tasks for sample in block], np.float64))
+            tasks = np.array([sample.tasks for sample in block], np.float64)
+            series["imbalance_tasks"] = quality.imbalance(tasks)
+            sizes = [total for name, total in zip(block[0].resources, totals, strict=True) if name in ("cpu", "memory")]
+            series[DENSITY] = quality.density_imbalance(tasks, sizes)
         for sample, row in zip(block, np.array([*series.values()]).T.tolist(), strict=True):
             sample.values.update(zip(series, row, strict=True), **sample.affinity)
         if self._all_series:

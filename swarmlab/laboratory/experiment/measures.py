@@ -10,6 +10,10 @@ from swarmlab import api
 
 #: Metrics that depend on the machine. They are reported, but never judged.
 ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
+#: Metrics of `PackingEstimate`, whose cost is a third of a short run.
+ESTIMATES = ("compaction", "inflation")
+#: The imbalance of the tasks per unit of capacity. Only runs on unequal nodes have it.
+DENSITY = "imbalance_density"
 #: Metrics that are neither better nor worse if they are higher.
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.
@@ -64,7 +68,7 @@ class MetricInfo(NamedTuple):
     better: Direction
     #: Smallest relevant difference, in the metric's unit. Metrics without one come last in reports.
     floor: float | None = None
-    #: Description, with `{}` for the rest of the name, and the unit of the values; empty: the name.
+    #: Standard name, with `{}` for the rest of the name, and the unit of the values; empty: the name.
     text: str = ""
     unit: str = ""
     factor: float = 1.0
@@ -72,68 +76,68 @@ class MetricInfo(NamedTuple):
 
 #: {metric, or its first word: what is known}, in the order of reports.
 _METRICS: Mapping[str, MetricInfo] = {
-    "overloaded_time": MetricInfo("lower", 0.001, "the overloaded share of the nodes' time", " %", 100),
-    "unserved_cpu": MetricInfo("lower", 0.0002, "the unserved demand for CPU", " %", 100),
-    "unserved_memory": MetricInfo("lower", 0.0002, "the unserved demand for memory", " %", 100),
-    "unserved_excess_cpu": MetricInfo("lower", 0.0002, "the demand for CPU above the nodes' size", " %", 100),
-    "unserved_excess_memory": MetricInfo("lower", 0.0002, "the demand for memory above the nodes' size", " %", 100),
-    "pending_seconds_p99": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
-    "pending": MetricInfo("lower", 0.1, "the wait of a task for a node ({})", " s"),
-    "unfinished": MetricInfo("lower", UNDONE_FLOOR, "the share of unfinished jobs", " %", 100),
-    "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, "the unfinished share of the work", " %", 100),
-    "unserved_time": MetricInfo("lower", UNDONE_FLOOR, "the running time lost by late starts", " %", 100),
-    "unserved_waiting": MetricInfo("lower", UNDONE_FLOOR, "the demand of tasks that do not run", " %", 100),
-    "unplaced": MetricInfo("lower", UNDONE_FLOOR, "the share of tasks without a node at the end", " %", 100),
-    "rejected": MetricInfo("lower", UNDONE_FLOOR, "the share of tasks that fit on no machine", " %", 100),
-    "unmet": MetricInfo("lower", 0.0, "the number of failed expectations"),
-    "allocation": MetricInfo("higher", 0.002, "the reserved share of the cluster's {}", " %", 100),
-    "fragmentation": MetricInfo("lower", 0.002, "the share of the cluster's {} that is free but unusable", " %", 100),
-    "goal_cost": MetricInfo("lower", 0.0, "the cost by the goal of the plugins"),
-    "restarts": MetricInfo("lower", 0.5, "the number of restarted tasks"),
-    "moves": MetricInfo("lower", 0.5, "the number of moved tasks"),
-    "disruption": MetricInfo("lower", 0.001, "the number of moves and restarts for each placement"),
-    "completion_seconds_mean": MetricInfo("lower", 0.1, "the mean completion time of a job", " s"),
-    "completion_seconds_p99": MetricInfo("lower", 0.1, "the completion time of a job (99th percentile)", " s"),
+    "overloaded_time": MetricInfo("lower", 0.001, "overloaded time", " %", 100),
+    "unserved_cpu": MetricInfo("lower", 0.0002, "unserved CPU demand", " %", 100),
+    "unserved_memory": MetricInfo("lower", 0.0002, "unserved memory demand", " %", 100),
+    "unserved_excess_cpu": MetricInfo("lower", 0.0002, "excess CPU demand", " %", 100),
+    "unserved_excess_memory": MetricInfo("lower", 0.0002, "excess memory demand", " %", 100),
+    "pending_seconds_p99": MetricInfo("lower", 0.1, "{} pending time", " s"),
+    "pending": MetricInfo("lower", 0.1, "{} pending time", " s"),
+    "unfinished": MetricInfo("lower", UNDONE_FLOOR, "unfinished job share", " %", 100),
+    "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, "unfinished work", " %", 100),
+    "unserved_time": MetricInfo("lower", UNDONE_FLOOR, "time lost to late starts", " %", 100),
+    "unserved_waiting": MetricInfo("lower", UNDONE_FLOOR, "pending demand", " %", 100),
+    "unplaced": MetricInfo("lower", UNDONE_FLOOR, "unplaced task share", " %", 100),
+    "rejected": MetricInfo("lower", UNDONE_FLOOR, "rejection rate", " %", 100),
+    "unmet": MetricInfo("lower", 0.0, "failed expectation count"),
+    "allocation": MetricInfo("higher", 0.002, "{} allocation", " %", 100),
+    "fragmentation": MetricInfo("lower", 0.002, "{} fragmentation", " %", 100),
+    "goal_cost": MetricInfo("lower", 0.0, "cost function value"),
+    "restarts": MetricInfo("lower", 0.5, "restart count"),
+    "moves": MetricInfo("lower", 0.5, "move count"),
+    "disruption": MetricInfo("lower", 0.001, "disruption rate"),
+    "completion_seconds_mean": MetricInfo("lower", 0.1, "mean completion time", " s"),
+    "completion_seconds_p99": MetricInfo("lower", 0.1, "p99 completion time", " s"),
     "completion": MetricInfo("lower", 0.1),
-    "preemptions": MetricInfo("lower", 0.5, "the number of preemptions"),
-    "resizes": MetricInfo("lower", 0.5, "the number of resizes"),
-    "size_efficiency": MetricInfo("higher", 0.0, "the efficiency of the elastic jobs", " %", 100),
-    "size_mean": MetricInfo("", text="the mean size of an elastic job"),
-    "wait_seconds_mean": MetricInfo("lower", 0.1, "the mean wait of a job", " s"),
-    "wait_seconds_max": MetricInfo("lower", 0.1, "the longest wait of a job", " s"),
+    "preemptions": MetricInfo("lower", 0.5, "preemption count"),
+    "resizes": MetricInfo("lower", 0.5, "resize count"),
+    "size_efficiency": MetricInfo("higher", 0.0, "parallel efficiency", " %", 100),
+    "size_mean": MetricInfo("", text="mean job size"),
+    "wait_seconds_mean": MetricInfo("lower", 0.1, "mean wait time", " s"),
+    "wait_seconds_max": MetricInfo("lower", 0.1, "maximum wait time", " s"),
     "wait": MetricInfo("lower", 0.1),
-    "queued_seconds_mean": MetricInfo("lower", 0.1, "the mean time of a job in the queue", " s"),
-    "queued_seconds_max": MetricInfo("lower", 0.1, "the longest time of a job in the queue", " s"),
+    "queued_seconds_mean": MetricInfo("lower", 0.1, "mean queue time", " s"),
+    "queued_seconds_max": MetricInfo("lower", 0.1, "maximum queue time", " s"),
     "queued": MetricInfo("lower", 0.1),
-    "slowdown_mean": MetricInfo("lower", 0.01, "the mean slowdown"),
-    "slowdown_user_max": MetricInfo("lower", 0.01, "the highest mean slowdown of a user"),
+    "slowdown_mean": MetricInfo("lower", 0.01, "mean slowdown"),
+    "slowdown_user_max": MetricInfo("lower", 0.01, "worst user slowdown"),
     "slowdown": MetricInfo("lower", 0.01),
-    "share_user_min": MetricInfo("higher", 0.002, "the smallest share of a user", " %", 100),
+    "share_user_min": MetricInfo("higher", 0.002, "smallest user share", " %", 100),
     "lost": MetricInfo("lower", 0.001),
-    "node_hours": MetricInfo("lower", 0.0, "the time for which machines are on", " h"),
-    "node_cost": MetricInfo("lower", 0.0, "the cost of the machines"),
-    "off_share": MetricInfo("higher", 0.002, "the share of the time in which a machine is off", " %", 100),
-    "boots": MetricInfo("lower", 0.5, "the number of boots"),
-    "energy_kwh": MetricInfo("lower", 0.0, "the energy", " kWh"),
-    "power_cost": MetricInfo("lower", 0.0, "the cost of power"),
-    "makespan": MetricInfo("lower", 0.1, "the makespan", " s"),
-    "use": MetricInfo("higher", 0.002, "the use of the cluster's {}", " %", 100),
-    "stranded": MetricInfo("lower", 0.005, "the share of the free {} on nodes where no typical task fits", " %", 100),
-    "packing": MetricInfo("higher", 0.005, "the reserved share of the nodes in use", " %", 100),
-    "imbalance": MetricInfo("lower", 0.005, "the deviation of the nodes' {} from their mean", " %", 100),
-    "headroom": MetricInfo("higher", 0.005, "the unused share of the fullest node's {}", " %", 100),
-    "broken_affinity": MetricInfo("lower", 0.005, "the broken share of the weighted affinity", " %", 100),
-    "peak": MetricInfo("lower", 0.01, "the {} of the fullest node", " times the mean"),
-    "fairness": MetricInfo("higher", 0.005, "the fairness of the nodes' {} (1 is even)"),
-    "waiting": MetricInfo("lower", text="the mean number of tasks without a node"),
-    "compaction": MetricInfo("lower", text="the share of the machines that the tasks need", unit=" %", factor=100),
-    "inflation": MetricInfo("higher", text="the factor by which the tasks can grow in number"),
-    "regret": MetricInfo("lower", text="the extra cost over the best plans", unit=" %", factor=100),
+    "node_hours": MetricInfo("lower", 0.0, "node uptime", " h"),
+    "node_cost": MetricInfo("lower", 0.0, "node cost"),
+    "off_share": MetricInfo("higher", 0.002, "powered-off time", " %", 100),
+    "boots": MetricInfo("lower", 0.5, "boot count"),
+    "energy_kwh": MetricInfo("lower", 0.0, "energy", " kWh"),
+    "power_cost": MetricInfo("lower", 0.0, "power cost"),
+    "makespan": MetricInfo("lower", 0.1, "makespan", " s"),
+    "use": MetricInfo("higher", 0.002, "{} utilization", " %", 100),
+    "stranded": MetricInfo("lower", 0.005, "stranded {}", " %", 100),
+    "packing": MetricInfo("higher", 0.005, "packing density", " %", 100),
+    "imbalance": MetricInfo("lower", 0.005, "{} imbalance", " %", 100),
+    "headroom": MetricInfo("higher", 0.005, "{} headroom", " %", 100),
+    "broken_affinity": MetricInfo("lower", 0.005, "affinity violation rate", " %", 100),
+    "peak": MetricInfo("lower", 0.01, "peak {} load", " times the mean"),
+    "fairness": MetricInfo("higher", 0.005, "{} fairness index"),
+    "waiting": MetricInfo("lower", text="pending task count"),
+    "compaction": MetricInfo("lower", text="compaction", unit=" %", factor=100),
+    "inflation": MetricInfo("higher", text="inflation factor"),
+    "regret": MetricInfo("lower", text="regret", unit=" %", factor=100),
     "decision": MetricInfo("lower"),
     "run": MetricInfo("lower"),
-    "nodes": MetricInfo("", text="the number of nodes with tasks"),
-    "tasks": MetricInfo("", text="the number of tasks on nodes"),
-    "placed": MetricInfo("", text="the number of placements"),
+    "nodes": MetricInfo("", text="active node count"),
+    "tasks": MetricInfo("", text="task count"),
+    "placed": MetricInfo("", text="placement count"),
 }
 
 
@@ -146,25 +150,18 @@ def metric_info(metric: str, *, is_own: bool = False) -> MetricInfo:
 
 #: {rest of a metric's name: text}
 _PARTS = {
-    "cpu": "CPU load",
-    "memory": "memory load",
-    "tasks": "number of tasks",
-    "measured_cpu": "measured CPU use",
-    "measured_memory": "measured memory use",
+    "cpu": "CPU",
+    "tasks": "task",
+    "density": "task density",
+    "measured_cpu": "measured CPU",
+    "measured_memory": "measured memory",
 }
-_RESOURCES = {"cpu": "CPU", "memory": "memory", "measured_cpu": "CPU", "measured_memory": "memory"}
 
 
 def describe_metric(metric: str, *, is_own: bool = False) -> str:
-    """Return a metric in words, such as `the number of moved tasks`; its name if there are none."""
-    first, _, rest = metric.partition("_")
-    if first == "pending":
-        part = f"{rest.rpartition('p')[2]}th percentile"
-    elif first in ("allocation", "fragmentation", "stranded", "use", "headroom"):
-        part = _RESOURCES.get(rest, rest)
-    else:
-        part = _PARTS.get(rest, f"{rest} load")
-    return (metric_info(metric, is_own=is_own).text or metric).format(part)
+    """Return the standard name of a metric, such as `CPU imbalance`; its key if it has none."""
+    rest = metric.partition("_")[2].removeprefix("seconds_")
+    return (metric_info(metric, is_own=is_own).text or metric).format(_PARTS.get(rest, rest))
 
 
 def has_jobs(metrics: Collection[str]) -> bool:

@@ -77,6 +77,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     measured_by: Mapping[str, str] = {}
     aims: ArmAims | None = None
     has_outages: bool | None = None
+    failed_estimates: tuple[str, ...] = ()
 
 
 def _to_shared_fields(source: Manifest | RunResult) -> dict[str, Any]:

@@ -16,7 +16,9 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.metrics.quality import percentile
 from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.custom_metrics import CustomMetrics
 from swarmlab.laboratory.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
+from swarmlab.laboratory.experiment.measures import DENSITY, ESTIMATES
 from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
 from swarmlab.laboratory.experiment.repacking import PackingEstimate
 from swarmlab.laboratory.experiment.runs import ArmAims, NodeOverload, Run, RunNode, RunResult
@@ -44,8 +46,8 @@ class ClusterSample(NamedTuple):
     read_load: ReadLoad
     #: {series: value} of those that are not about the load.
     others: Mapping[str, float]
-    #: {measure of a plugin: value}
-    measures: Mapping[str, float] = {}
+    #: No task has had a node yet, so the sample says nothing about a strategy.
+    is_early: bool = False
 
     @property
     def values(self) -> Mapping[str, float]:
@@ -80,6 +82,11 @@ class TaskCounter:
         self._warmup_placements = 0
         #: Current number of pending tasks.
         self.waiting = 0
+
+    @property
+    def has_placed(self) -> bool:
+        """Whether any task has had a node."""
+        return bool(self._created)
 
     def end_warmup(self) -> None:
         """Reset the counters of placements and restarts."""
@@ -157,8 +164,6 @@ def _is_pending(task: api.Task) -> bool:
     return task.status.state < _ASSIGNED and is_live(task)
 
 
-#: Metrics of `PackingEstimate`, whose cost is a third of a short run.
-ESTIMATES = ("compaction", "inflation")
 #: Number of plans that are evaluated for `regret`, spread evenly over the run.
 EVALUATIONS = 20
 
@@ -193,7 +198,7 @@ class RunMetrics:
         every_plan: bool = False,
     ) -> None:
         self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
-        self._measuring = self._host.measuring_host or self._host
+        self._custom = CustomMetrics(cluster)
         self._on_sample, self._every_plan = on_sample, every_plan
         #: Returns the metrics and the periods of the machines, if a `PowerMeter` measures them.
         self.read_power: Callable[[], tuple[Mapping[str, float], Sequence[NodePeriod]]] = lambda: ({}, ())
@@ -212,6 +217,8 @@ class RunMetrics:
         #: Number of moves during the warm-up.
         self._moves_before = 0
         self._load = LoadSeries(TypicalTasks(specs, counts, self._host, kinds), all_series=run.all_series)
+        #: The cluster at its highest allocation, and the time, when `result` was called.
+        self._fullest: tuple[Snapshot | None, api.Instant] = None, self._events.now
         #: Complete samples. Ctrl-C may interrupt the current one.
         self._samples: list[ClusterSample] = []
         #: Nodes of the last sample; those of the heat map; and their places among the former, -1 after a removal.
@@ -295,8 +302,9 @@ class RunMetrics:
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._events.now - self._events.start) / 1e9
-        own = self._measuring.sample_measures(self._cluster.current_view()) if self._measuring.hooks.measures else {}
-        self._samples.append(ClusterSample(at, heat, load, values, own))
+        if self._task_counter.has_placed:
+            self._custom.sample(at)
+        self._samples.append(ClusterSample(at, heat, load, values, is_early=not self._task_counter.has_placed))
         self._has_changed = False
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
@@ -336,28 +344,28 @@ class RunMetrics:
         return {name: tuple([values.get(name, default) for values in samples]) for name, default in nothing.items()}
 
     def with_measures(self, result: RunResult) -> RunResult:
-        """Return the result with the plugins' measures: the means of the samples that have them, and their series.
+        """Return the result with the custom metrics and the aims. Raises PluginError."""
+        return replace(self._custom.add_to(result), aims=_read_aims(self._host))
 
-        Raises:
-            PluginError: A measure has the name of another metric.
-        """
-        names, metrics, series = self._measuring.measure_names, dict(result.metrics), dict(result.series)
-        last = max(result.at, default=0)
-        notes, samples = list(result.notes), [one for one in self._samples if one.at <= last]
-        for name, plugin in names.plugins.items():
-            if name in metrics:
-                raise api.PluginError(plugin, "swarmlab_measure", f"gave {name}, which exists; wanted another name")
-            known = [(one.at, one.measures[name]) for one in samples if name in one.measures]
-            if later := [value for at, value in known if at >= self._run.warmup / 1e9]:
-                at, values = np.array(known).T
-                metrics[name] = fmean(later)
-                series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
-            if len(later) < (count := sum(one.at >= self._run.warmup / 1e9 for one in samples)):
-                notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
-        result = replace(
-            result, directions=dict(names.directions), measured_by=dict(names.plugins), aims=_read_aims(self._host)
-        )
-        return replace(result, metrics=metrics, series=series, notes=tuple(notes))
+    def with_estimates(self, result: RunResult) -> RunResult:
+        """Return the result with the wanted `ESTIMATES`. Call it last, since they can change the state of plugins."""
+        run, (fullest, now) = self._run, self._fullest
+        wanted = [name for name in ESTIMATES if not run.metrics or name in run.metrics]
+        if "size_mean" in result.metrics and "inflation" in wanted:  # A queue can make any number of elastic tasks.
+            wanted.remove("inflation")
+        if fullest is None or result.done < 1 or not wanted:
+            return result
+        twin = self._host.clone()
+        twin.caller.strict = twin.is_estimate = True
+        repacking = PackingEstimate(fullest, now, twin, derived_rng(run.decision_seed, "repacking"))
+        metrics, errors = dict(result.metrics), {}
+        for name in wanted:
+            try:
+                metrics[name] = float(getattr(repacking, name)())
+            except api.PluginError as error:
+                errors[name] = f"{name} is empty: its estimate overfills the cluster, and failed there: {error}"
+        metrics["run_seconds"] = time.perf_counter() - self._begun
+        return replace(result, metrics=metrics, notes=(*result.notes, *errors.values()), failed_estimates=(*errors,))
 
     def result(
         self,
@@ -370,22 +378,17 @@ class RunMetrics:
         run, events, series = self._run, self._events, self._series()
         view = self._cluster.view
         self._add_names(view)
-        # The whole run, if there is no sample after the warm-up.
-        later = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9] or slice(None)
+        if series.get(DENSITY) == series.get("imbalance_tasks"):  # The nodes are equal.
+            series.pop(DENSITY, None)
+        warm = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9]
+        later = [place for place in warm if not self._samples[place].is_early] or warm or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
         metrics |= self._task_counter.metrics(list_wanted_tasks(self._cluster), events.start, run.warmup, events.now)
         metrics |= self.read_usage()
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
-        estimates = [name for name in ESTIMATES if not run.metrics or name in run.metrics]
-        if self._load.fullest is not None and done >= 1 and estimates:
-            twin = self._host.clone()
-            twin.caller.strict = twin.is_estimate = True
-            repacking = PackingEstimate(
-                self._load.fullest, events.now, twin, derived_rng(run.decision_seed, "repacking")
-            )
-            metrics |= {name: getattr(repacking, name)() for name in estimates}
+        self._fullest = self._load.fullest, events.now
         notes = list(notes)
         if run.regret:
             regrets = _regrets(self._host)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
 
@@ -95,8 +96,15 @@ class Run(api.Value, frozen=True, kw_only=True):
     limits: CandidateLimits = OWN_FILES
     #: Metrics that are needed; empty: all. Costly ones are left out if they are not named.
     metrics: tuple[str, ...] = ()
-    #: {plugin: its options} whose `swarmlab_measure` replaces that of `plugins`. Their other hooks are not called.
+    #: {plugin: its options} whose `swarmlab_measure` replaces that of `plugins`. They observe, and decide nothing.
     measures: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    #: More of them, with the commit that has their code.
+    baseline_measures: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    baseline_checkout: Checkout | None = None
+    #: Measures that only `plugins` can give, since they read the state of hooks that decide.
+    stateful_measures: tuple[str, ...] = ()
+    #: The commit from which its strategies and plugins import modules and read files; None: the working copy.
+    checkout: Checkout | None = None
     #: Measure balance, stranded capacity, packing and the heat map. They take half of the time of each sample.
     all_series: bool = True
     #: Record `RunResult.samples`, and `RunResult.scene`. Neither changes a decision or a metric.
@@ -193,6 +201,12 @@ class RunReasons(api.Value, frozen=True):
     has_start: bool = False
     #: Those notes of the run that say where tasks are at its start and at its end.
     placement_notes: tuple[str, ...] = ()
+    #: Those that point to a bug in a plugin.
+    plugin_notes: tuple[str, ...] = ()
+    #: {measure that the run's own plugins give otherwise than `Run.measures` do: its plugin}
+    unequal_measures: Mapping[str, str] = {}
+    #: The metrics that `swarmlab_metrics` has added.
+    plugin_metrics: tuple[str, ...] = ()
 
 
 class JobClassResult(NamedTuple):
@@ -277,6 +291,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     measured_by: Mapping[str, str] = field(default_factory=dict)
     #: None in results of earlier versions.
     aims: ArmAims | None = None
+    #: Estimates that have failed. The notes say why.
+    failed_estimates: tuple[str, ...] = ()
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):
@@ -360,7 +376,7 @@ def name_arms(
 
     If the strategies are equal and the queues are not, the queue stands in place of the strategy. So it does
     in a question about a site. Of the plugins only `moving_plugins` count, since scripts read the names of the others.
-    The titles have all plugins that differ, and the paths of files with equal names. They call a strategy by its
+    The titles have all plugins that may differ, and the paths of files with equal names. They call a strategy by its
     name in `declared`, which is {file of a strategy: its `name`}, unless something else has that name, too.
     """
     arms = tuple(arms)
@@ -375,14 +391,19 @@ def name_arms(
                 return to_name(spec)
         return spec.removeprefix("./")
 
-    names, titles = _list_names(arms, _short, moving_plugins), _list_names(arms, shorten, set(map(shorten, specs)))
+    names, titles = (
+        _list_names(arms, _short, moving_plugins),
+        _list_names(arms, shorten, set(map(shorten, specs)), by_version=len({arm.ref for arm in arms}) > 1),
+    )
     return tuple(
         replace(arm, name=name, title="" if title == name else title)
         for arm, name, title in zip(arms, names, titles, strict=True)
     )
 
 
-def _list_names(arms: Sequence[Arm], shorten: Callable[[str], str], named_plugins: Collection[str]) -> list[str]:
+def _list_names(
+    arms: Sequence[Arm], shorten: Callable[[str], str], named_plugins: Collection[str], *, by_version: bool = False
+) -> list[str]:
     common = {
         key: value for key, value in arms[0].parameters.items() if all(arm.parameters.get(key) == value for arm in arms)
     }
@@ -396,7 +417,7 @@ def _list_names(arms: Sequence[Arm], shorten: Callable[[str], str], named_plugin
             words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), shorten(arm.queue)]
         if arm.rebalance and any(other.rebalance != arm.rebalance for other in arms):
             words.append(f"+ {shorten(arm.rebalance)}")
-        plugins = [shorten(one) for one in arm.plugins if any(one not in other.plugins for other in arms)]
+        plugins = [shorten(one) for one in arm.plugins if by_version or any(one not in other.plugins for other in arms)]
         words += [f"+ {one}" for one in plugins if one in named_plugins]
         name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
         number = 2

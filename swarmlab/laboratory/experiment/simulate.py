@@ -4,7 +4,7 @@ import gzip
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -207,7 +207,7 @@ def open_host(
 ) -> Iterator[Host]:
     """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
     specs = [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
-    with open_catalog(specs, run.limits) as catalog:
+    with open_catalog(specs, run.limits, run.checkout) as catalog, ExitStack() as copies:
         if queue is not None:
             catalog = with_offers(catalog, Catalog(plugins=dict.fromkeys(queue_specs(run.queue), (queue, ""))))
         if own is not None:
@@ -221,13 +221,12 @@ def open_host(
             regret=run.regret,
             catalog=catalog,
         )
-        if not run.measures:
-            yield host
-            return
-        options = {key: value for own in run.measures.values() for key, value in own.items()}
-        other = Run(workload="", strategy="spread", plugins=tuple(run.measures), parameters=options, limits=run.limits)
-        with open_host(other, own=own) as host.measuring_host:
-            yield host
+        for plugins, checkout in (run.measures, None), (run.baseline_measures, run.baseline_checkout):
+            if plugins:
+                options = {key: value for each in plugins.values() for key, value in each.items()}
+                other = Run(workload="", strategy="spread", plugins=(*plugins,), parameters=options, limits=run.limits)
+                host.measuring_hosts.append(copies.enter_context(open_host(replace(other, checkout=checkout), own=own)))
+        yield host
 
 
 def check_move_settings(
@@ -320,9 +319,9 @@ def simulate_trace(
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
-        result = _with_plugins(result, cluster, metrics, node_periods)
         if result.reasons and len(trace.machines) == 1 and (trace.job != NO_JOB).all():
             result = replace(result, reasons=to_pool_reasons(result.periods))
+        result = _with_plugins(result, cluster, metrics, node_periods)
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
@@ -353,7 +352,7 @@ def simulate_trace(
                     player.run_until_jobs_end(run.horizon)
                 if progress is not None and (step == STEPS or not counts_starts):
                     progress(step / STEPS)
-            return finish(1.0)
+            return metrics.with_estimates(finish(1.0))
         except KeyboardInterrupt as error:
             raise Interrupted(finish(done)) from error
         except LimitExceeded as error:
@@ -368,6 +367,11 @@ def _with_plugins(
     view = cluster.current_view() if any("view" in hook.arguments for hook in host.hooks.metrics) else None
     measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
     notes = (*_list_plugin_notes(host), *result.notes)
+    if result.reasons is not None:
+        added = tuple(name for name in measured if name not in result.metrics)
+        result = replace(
+            result, reasons=replace(result.reasons, plugin_notes=_list_plugin_notes(host), plugin_metrics=added)
+        )
     return metrics.with_measures(
         replace(result, metrics=measured, notes=notes, job_models=_hash_job_models(result.run, host))
     )
@@ -499,8 +503,8 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
     classes = class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed, is_cut=is_cut)
     result = replace(result, classes=classes)
-    if player.progress.times.sizes:  # These count tasks, of which a queue can make any number.
-        others = {name: value for name, value in result.metrics.items() if name not in ("inflation", "disruption")}
+    if player.progress.times.sizes:  # It counts tasks, of which a queue can make any number.
+        others = {name: value for name, value in result.metrics.items() if name != "disruption"}
         result = replace(result, metrics=others)
     users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics = {**result.metrics, **metrics, **user_metrics(users)}
@@ -511,7 +515,10 @@ def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
     """Return `RunResult.job_models`."""
     files = {to_plugin_name(spec): split_spec(spec)[0] for spec in filter(is_file, run.plugins)}
     hashes = {}
-    for name in (*host.hooks.simulation_plugins, *(hook.plugin for hook in host.hooks.measures if not run.measures)):
+    for name in (
+        *host.hooks.simulation_plugins,
+        *(hook.plugin for hook in host.hooks.measures if not host.measuring_hosts),
+    ):
         options = sorted(option for option in host.hooks.options.items() if option[0].startswith(f"{name}."))
         code = b"".join(read_sources(files[name]).values()) if name in files else b""
         hashes[name] = hashlib.sha256(repr(options).encode() + code).hexdigest()
@@ -672,4 +679,5 @@ def simulate_scenario(
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(list_wanted_tasks(observed[0][0]))}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
     result, summary = _with_plugins(result, *observed[0]), replace(summary, notes=_list_plugin_notes(host))
-    return replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None), summary
+    result = replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None)
+    return observed[0][1].with_estimates(result), summary

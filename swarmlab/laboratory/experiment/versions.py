@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,7 @@ from swarmlab import api
 from swarmlab.framework.process.function_process import FunctionProcess
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.loading import GROUP, is_file, split_spec
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 
 #: Program that the other version's interpreter runs.
 _PROGRAM = Path(__file__).with_name("version_process.py")
@@ -44,6 +45,9 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
     folder: str
     #: Interpreter of its environment; empty if the commit has no project to install, so that only files differ.
     python: str = ""
+    checkout: Checkout | None = None
+    #: Whether that environment has another version of swarmlab itself.
+    has_swarmlab: bool = False
 
     def run(self, run: Run) -> Run:
         """Return the run with the files of strategy and plugins from the commit. Workloads stay the same."""
@@ -53,6 +57,7 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
             rebalance=self._file_at_commit(run.rebalance),
             queue=self._file_at_commit(run.queue),
             plugins=tuple(map(self._file_at_commit, run.plugins)),
+            checkout=self.checkout,
         )
 
     @property
@@ -76,11 +81,15 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
         return f"{name} does not exist at {self.ref}" if kind == api.UnknownPlugin.__name__ else ""
 
     def _file_at_commit(self, spec: str) -> str:
-        if not is_file(spec) or Path(spec).is_absolute():
+        if not is_file(spec):
             return spec
         path, name = split_spec(spec)
         file = Path(self.folder) / path
-        if not file.is_file():
+        if Path(path).is_absolute() and self.checkout is not None:
+            file = self.checkout.to_tree(file.parent) / file.name
+            if not file.is_relative_to(self.checkout.tree):
+                return spec
+        if not file.is_file() or (self.checkout and self.checkout.to_tree(file) != file.resolve()):  # It is untracked.
             raise api.NotFound(f"file {path} does not exist at {self.ref}")
         return f"{file}:{name}" if name else str(file)
 
@@ -100,23 +109,47 @@ def check_out(ref: str, say: Callable[[str], None], *, has_working_copy: bool = 
     commit = _git("rev-parse", "--verify", "--quiet", f"{ref}^{{commit}}", wanted=f"a commit, tag or branch {ref!r}")
     below = _git("rev-parse", "--show-prefix", wanted="a git repository")
     home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "versions" / commit
-    tree = home / "tree"
+    tree = home.resolve() / "tree"
     if not tree.is_dir():
         home.mkdir(parents=True, exist_ok=True)
         _git("worktree", "prune", wanted="a git repository")
         _git("worktree", "add", "--detach", "--quiet", str(tree), commit, wanted=f"a work tree of {ref}")
-    found = CodeVersion(ref=ref, commit=commit, folder=str(tree / below))
     root = Path(_git("rev-parse", "--show-toplevel", wanted="a git repository"))
-    if not _needs_installation(tree, ref, root if has_working_copy else None):
-        return found
+    checkout, python, has_swarmlab = Checkout(root=str(root), tree=str(tree)), "", False
+    if _needs_installation(tree, ref, root if has_working_copy else None):
+        venv = _find_environment(tree, ref, say)
+        [packages] = venv.glob("lib/python*/site-packages")
+        python, has_swarmlab = str(venv / "bin" / "python"), (packages / "swarmlab").is_dir()
+        checkout = replace(checkout, packages="" if has_swarmlab else str(packages))
+    _link_untracked(root, tree)
+    folder = str(tree / below)
+    return CodeVersion(
+        ref=ref, commit=commit, folder=folder, python=python, checkout=checkout, has_swarmlab=has_swarmlab
+    )
+
+
+def _link_untracked(root: Path, tree: Path) -> None:
+    """Let the commit's code find the files that no commit has, such as a downloaded model or a generated module."""
+    names = _git("-C", str(root), "ls-files", "-z", "--others", "--directory", wanted="a git repository")
+    for name in filter(None, names.split("\0")):
+        link = tree / name
+        is_generated = link.name in ("__pycache__", "build") or link.suffix == ".egg-info"
+        if link.parent.is_dir() and not is_generated and not tree.is_relative_to(root / name):
+            if link.is_symlink() and not link.exists():  # It leads to another clone, which is gone.
+                link.unlink(missing_ok=True)
+            with suppress(FileExistsError):
+                link.symlink_to(root / name)
+
+
+def _find_environment(tree: Path, ref: str, say: Callable[[str], None]) -> Path:
+    """Return the virtual environment of a work tree, which is created at the first call."""
     # The environment depends on the libraries of the current one, so each current environment needs a separate one.
-    venv = home / f"venv-{hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]}"
-    python, ready = venv / "bin" / "python", venv / "ready"
-    if not ready.is_file():
-        say(f"Installing {ref} ({commit[:12]}) for the comparison; this is only needed once.")
+    venv = tree.parent / f"venv-{hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]}"
+    if not (ready := venv / "ready").is_file():
+        say(f"Installing {ref} ({tree.parent.name[:12]}) for the comparison; this is only needed once.")
         _install(tree, venv, ref)
         ready.touch()
-    return replace(found, python=str(python))
+    return venv
 
 
 def _install(tree: Path, venv: Path, ref: str) -> None:
@@ -191,7 +224,7 @@ def _needs_installation(tree: Path, ref: str, working_copy: Path | None) -> bool
     """
     file = tree / "pyproject.toml"
     if not file.is_file():
-        return False
+        return (tree / "setup.py").is_file() and working_copy is not None and _is_installed_from(working_copy)
     try:
         tables = tomllib.loads(file.read_text(encoding="utf-8"))
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

@@ -24,6 +24,11 @@ def verdict_lines(report: TrialReport) -> list[str]:
     return lines + aim_lines([report])
 
 
+def detail_lines(report: TrialReport) -> list[str]:
+    """Return `verdict_lines` without the one that is the headline."""
+    return verdict_lines(report)[len(report.comparisons) == 1 :]
+
+
 def without_aims(report: TrialReport) -> TrialReport:
     """Return the report without its sentences about the aim, for a place that has `aim_lines`."""
     return replace(report, comparisons=tuple(replace(one, aim_summary="") for one in report.comparisons))

@@ -7,22 +7,20 @@ from typing import TYPE_CHECKING
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
-from swarmlab.laboratory.ab.summary import summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import run_charts
-from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
+from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_svg
 from swarmlab.laboratory.reports.gantt import gantt_html
+from swarmlab.laboratory.reports.overview import ReportOverview, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     describe_arm,
     describe_conditions,
-    fold_equal_rows,
     format_change,
-    format_gate_figure,
     format_number,
     format_recorded,
     largest_groups,
@@ -62,11 +60,11 @@ pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-spac
 .table { overflow-x: auto; margin: 0 0 1.25rem; }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
-th { font-weight: 600; }
+th { font-weight: 600; } td { vertical-align: top; }
 .name { white-space: normal; overflow-wrap: anywhere; min-width: 7rem; }
 .number { text-align: right; }
 .verdict { font-weight: 600; }
-.better, .kept { color: var(--better); } .worse, .failed { color: var(--worse); }
+.better, .passed { color: var(--better); } .worse, .failed { color: var(--worse); }
 .inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
 .note { color: var(--same); }
 summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
@@ -85,37 +83,46 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         scene: What the picture plays, or why there is none.
     """
     title = f"{_title(report)}: {report.verdict}"
-    if len(report.comparisons) == 1:
-        return to_document(title, _body(report, outcomes, scene))
-    return to_document(title, _body(without_aims(report), outcomes, scene, _overview([report], [""])))
+    curves = _sweep_curves([report], [""]) if len(report.comparisons) > 1 else []
+    head = _overview(_title(report), report.verdict, to_overview(report))
+    return to_document(title, [*head, *_winners(report), *curves, *_body(report, outcomes, scene)])
 
 
 def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
-    """Return the page of several workloads: their curves and metrics, then each report without its playable picture."""
+    """Return the page of several workloads: their table and curves, then each report without its playable picture."""
     title = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads"
-    reports = [without_aims(report) for report in sweep.reports]
-    cells = "".join(
-        f"<tr><td>{escape(row.effect.metric)}<td class=name>{escape(row.candidate)}"
-        f"<td class=name>{escape(row.workload)}{_figures(row.effect, row.verdict)}"
-        for row in sweep.rows
-    )
     body = [
-        f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
-        *(
-            f"<p>On {escape(name)}: {'<br>'.join(map(escape, summary_lines(comparison)))}</p>"
-            for name, report in zip(sweep.workloads, reports, strict=True)
-            for comparison in report.comparisons
-            if comparison.caveats
-        ),
-        "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
-        *_overview(sweep.reports, sweep.workloads),
+        *_overview(title, sweep.verdict, to_sweep_overview(sweep)),
+        *_sweep_curves(sweep.reports, sweep.workloads),
         "<h2>Each workload</h2>",
-        f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",
+        "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
+        *(f"<p>{escape(line)}</p>" for line in aim_lines(sweep.reports, sweep.workloads)),
     ]
-    for name, report, runs in zip(sweep.workloads, reports, outcomes, strict=True):
+    for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
         summary = f"<summary>{escape(name)}: {_verdict_html(report.verdict)}</summary>"
-        body += [f"<details>{summary}", *_body(report, runs, ""), "</details>"]
+        body += [f"<details>{summary}", *_body(without_aims(report), runs, ""), *_winners(report), "</details>"]
     return to_document(f"{title}: {sweep.verdict}", body)
+
+
+def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
+    head = "".join(f"<th class=name>{escape(arm)}" for arm in overview.arms)
+    rows = "".join(
+        f"<tr><td class=name>{escape(row.title)}"
+        + "".join(
+            f"<td><b>{cell.value}</b> {_verdict_html(cell.verdict)}<br><span class=note>{cell.change}</span>"
+            for cell in row.cells
+        )
+        for row in overview.rows
+    )
+    # With several candidates, the worst verdict would hide the winners.
+    word = f": {_verdict_html(verdict)}" if len(overview.arms) == 2 else ""
+    return [
+        f"<h1>{escape(title)}{word}</h1>",
+        f"<p>{'<br>'.join(map(escape, overview.headline))}</p>",
+        f"<div class=table><table><tr><th>metric{head}{rows}</table></div>" if rows else "",
+        f"<p class=note>{escape(overview.caption)}</p>",
+        f"<ul>{''.join(f'<li>{escape(note)}' for note in overview.notes)}</ul>" if overview.notes else "",
+    ]
 
 
 def jobs_html(runs: Mapping[str, RunResult]) -> str:
@@ -130,9 +137,8 @@ def _title(report: TrialReport) -> str:
     return f"{f'{len(names)} candidates' if len(names) > 2 else ' and '.join(names)} against {report.plan.arms[0].name}"
 
 
-def _overview(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
-    """Return what several comparisons share: the sentences about their aim, and the curves of a sweep."""
-    parts = [f"<p>{escape(line)}</p>" for line in aim_lines(reports, workloads)]
+def _sweep_curves(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
+    parts = []
     note = (
         "<p class=note>Points are means over the seeds. Bars are the intervals of their distance from the baseline. "
         "A point on a dotted vertical line has no interval.</p>"
@@ -160,32 +166,29 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
     return parts
 
 
-def _body(
-    report: TrialReport,
-    outcomes: Mapping[str, Mapping[int, RunResult]],
-    scene: "Scene | str",
-    overview: Sequence[str] = (),
-) -> list[str]:
-    heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
-    sentences = [escape(line) for line in verdict_lines(report)]
-    one = len(report.comparisons) == 1
+def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str") -> list[str]:
+    """Return the pictures of the runs, and all else in a collapsed section."""
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     top, bottom = _curves(report, runs) if runs else ([], [])
-    body = [
+    details = [
         f"<p{' class=worse' if gap.objection else ''}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
-        f"<h1>{sentences[0] if one else heading}</h1>",
-        *overview,
-        *(f"<p>{sentence}</p>" for sentence in (sentences[1:] if one else sentences)),
+        *(f"<p>{escape(line)}</p>" for line in detail_lines(report)),
+        f"<p><code>{escape(describe_conditions(report))}</code></p>",
         *(_waits(report, comparison) for comparison in report.comparisons if comparison.waits),
+        *(_section(report, comparison, outcomes) for comparison in report.comparisons),
+        *bottom,
+        _failures(report),
+        _about(report),
+    ]
+    return [
+        "<details><summary>Details: all metrics, seeds and notes</summary>",
+        *details,
+        "</details>",
         *top,
         _picture(scene),
         *_jobs(outcomes),
-        f"<h2>{heading}</h2>" if one else "",
-        f"<p><code>{escape(describe_conditions(report))}</code></p>",
-        *(_section(report, comparison, outcomes) for comparison in report.comparisons),
     ]
-    return [*body, *bottom, _failures(report), _about(report), *_winners(report)]
 
 
 def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tuple[list[str], list[str]]:
@@ -239,18 +242,8 @@ def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str,
     parts = []
     if len(report.comparisons) > 1:
         parts.append(f"<h2>{escape(comparison.candidate)}: {_verdict_html(comparison.verdict)}</h2>")
-    if comparison.gates:
-        rows = "".join(
-            f"<tr><td><code>{escape(one.gate.text)}</code><td>{_verdict_html(one.verdict)}<td>{format_gate_figure(one)}"
-            for one in comparison.gate_figures
-        )
-        parts.append(f"<div class=table><table><tr><th>gate<th>verdict<th>measured{rows}</table></div>")
-    judged, equal = fold_equal_rows(report, comparison.judged)
-    if judged:
-        parts.append(_table(judged))
-    if equal:
-        folded = _table([effect for effect in comparison.judged if effect not in judged])
-        parts.append(f"<details><summary>{escape(equal)}</summary>{folded}</details>")
+    if comparison.judged:
+        parts.append(_table(comparison.judged))
     if comparison.others:
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
     if comparison.seeds:
@@ -284,10 +277,10 @@ def _table(effects: Sequence[MetricChange]) -> str:
     return f"<div class=table><table><tr><th>metric<th>better{_FIGURES}\n{rows}</table></div>"
 
 
-def _figures(effect: MetricChange, verdict: str = "") -> str:
-    """Return the cells below `_FIGURES`. `verdict` replaces that of the metric."""
+def _figures(effect: MetricChange) -> str:
+    """Return the cells below `_FIGURES`."""
     texts = (format_number(effect.baseline), format_number(effect.candidate), escape(format_change(effect)))
-    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(verdict or effect.verdict)}"
+    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
 
 
 def _plot(grid: ChartGrid) -> str:

@@ -1,20 +1,20 @@
 """Markdown report for a comment on a pull request."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from html import escape
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
-from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
+from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
+from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     describe_arm,
     describe_conditions,
-    fold_equal_rows,
     format_change,
-    format_gate_figure,
     format_number,
     format_recorded,
     largest_groups,
@@ -29,55 +29,71 @@ MARKER = "<!-- swarmlab-ab -->"
 LIMIT = 65_536 - 256
 #: Maximum number of failures that are listed.
 FAILURES = 10
-#: The same for the lines about the aims of a sweep.
-_AIM_LINES = 10
-SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "kept": "✅", "failed": "❌"}
+#: Most characters of a sentence.
+_LONGEST = 1000
+SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "passed": "✅", "failed": "❌"}
 
 
 def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
-    """Return the report. Details and rows are left out if it would exceed `limit` bytes."""
-    for details, rows in ((True, None), (False, None), (False, 50), (False, 5), (False, 0)):
-        text = _text(report, details=details, rows=rows)
-        if len(text.encode(errors="backslashreplace")) <= limit:
-            return text
-    return text.encode(errors="backslashreplace")[: limit - 5].decode(errors="ignore") + " ...\n"
+    """Return the report. Details are left out if it would exceed `limit` bytes."""
+    title = f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}"
+    return _join([title, *_overview(to_overview(report)), *_winners(report)], {"Details": _details(report)}, limit)
 
 
 def markdown_of_sweep(sweep: SweepReport) -> str:
-    """Return the reports of several workloads as one comment, below their verdict and their aim."""
+    """Return the overview of several workloads as one comment, with the details of each."""
     sign = _sign(sweep.verdict, *(one for report in sweep.reports for one in report.comparisons))
-    lines = [MARKER, f"## {sign} {len(sweep.reports)} workloads: {sweep.verdict}", ""]
-    for line in aim_lines(sweep.reports, sweep.workloads)[:_AIM_LINES]:
-        lines += [_escaped(line[:1000]), ""]
-    head = "\n".join(lines)
-    limit = (LIMIT - len(head.encode(errors="backslashreplace"))) // len(sweep.reports)
-    return head + "".join(markdown_of(without_aims(report), limit).removeprefix(MARKER) for report in sweep.reports)
+    title = f"## {sign} {len(sweep.reports)} workloads: {sweep.verdict}"
+    details = {
+        f"{name}: {report.verdict}": [*_details(without_aims(report)), *_winners(report)]
+        for name, report in zip(sweep.workloads, sweep.reports, strict=True)
+    }
+    details["Objectives"] = _paragraphs(aim_lines(sweep.reports, sweep.workloads))
+    return _join([title, *_overview(to_sweep_overview(sweep))], details, LIMIT)
 
 
-def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
-    lines = [MARKER, f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}", ""]
-    lines += [report.replay.describe(), ""] if report.replay else []
-    for line in verdict_lines(report):
-        lines += [_escaped(line[:1000]), ""]
+def _join(head: Sequence[str], details: Mapping[str, Sequence[str]], limit: int) -> str:
+    """Return the comment with as many of the collapsed sections as fit."""
+    text = "\n".join([MARKER, *head]).encode(errors="backslashreplace")
+    if len(text) > limit:
+        return text[: limit - 5].decode(errors="ignore") + " ...\n"
+    for title, lines in details.items():
+        summary = f"<details><summary>{escape(title).replace('@', '&#64;&#8203;')}</summary>"
+        section = "\n".join(["", summary, "", *lines, "</details>", ""]).encode(errors="backslashreplace")
+        if lines and len(text) + len(section) <= limit:
+            text += section
+    return text.decode()
+
+
+def _paragraphs(texts: Iterable[str]) -> list[str]:
+    return [line for text in texts for line in (_escaped(text[:_LONGEST]), "")]
+
+
+def _overview(overview: ReportOverview) -> list[str]:
+    """The notes stand above the table, since they may name the bug that explains it."""
+    lines = ["", *_paragraphs(overview.headline), *(f"* {_escaped(note[:_LONGEST])}" for note in overview.notes), ""]
+    if overview.rows:
+        table = [["metric", *map(_escaped, overview.arms)], ["---"] * (len(overview.arms) + 1)]
+        table += [[_escaped(row.title), *map(_cell, row.cells)] for row in overview.rows]
+        lines += [*(f"| {' | '.join(cells)} |" for cells in table), ""]
+    return [*lines, _code(overview.caption), ""]
+
+
+def _cell(cell: ResultCell) -> str:
+    verdict = f"{SIGNS[cell.verdict]} {cell.verdict}" if cell.verdict else ""
+    return " ".join(filter(None, [f"**{cell.value}**" if cell.change else cell.value, cell.change, verdict]))
+
+
+def _details(report: TrialReport) -> list[str]:
+    lines = _paragraphs([*([report.replay.describe()] if report.replay else []), *detail_lines(report)])
     lines += [_code(describe_conditions(report)), ""]
     for comparison in report.comparisons:
         if len(report.comparisons) > 1:
             sign = _sign(comparison.verdict, comparison)
             lines += [f"#### {sign} {_escaped(comparison.candidate)}: {comparison.verdict}", ""]
-        lines += _gates(comparison)
-        judged, equal = fold_equal_rows(report, comparison.judged)
-        lines += _table(judged[:rows])
-        lines += [_escaped(equal[:1000]), ""] if equal else []
-        if rows is not None and len(judged) > rows:
-            lines += [f"{len(judged) - rows} more metrics are not shown.", ""]
-        lines += _waits(report, comparison, len(comparison.waits) if rows is None else rows)
-        if details and comparison.others:
-            lines += ["<details><summary>Not judged</summary>", "", *_table(comparison.others), "</details>", ""]
-    lines += _failures(report)
-    lines += [f"<sub>{' '.join(map(_escaped, reader_notes(report)))}</sub>", ""]
-    if details:
-        lines += ["<details><summary>What was run</summary>", "", *_arms(report), "</details>", ""]
-    return "\n".join([*lines, *_winners(report)])
+        lines += [*_table(comparison.judged), *_waits(report, comparison)]
+        lines += ["Not judged:", "", *_table(comparison.others)] if comparison.others else []
+    return [*lines, *_failures(report), *_paragraphs(reader_notes(report)), *_arms(report)]
 
 
 def _winners(report: TrialReport) -> list[str]:
@@ -102,16 +118,6 @@ def _headline(report: TrialReport) -> str:
     return f"{len(report.comparisons)} candidates against {_escaped(report.plan.arms[0].name)}"
 
 
-def _gates(comparison: Comparison) -> list[str]:
-    if not comparison.gates:
-        return []
-    rows = [
-        f"| `{one.gate.text}` | {SIGNS[one.verdict]} {one.verdict} | {format_gate_figure(one)} |"
-        for one in comparison.gate_figures
-    ]
-    return ["| gate | | measured |", "| --- | --- | --- |", *rows, ""]
-
-
 def _table(effects: Sequence[MetricChange]) -> list[str]:
     if not effects:
         return []
@@ -123,11 +129,11 @@ def _table(effects: Sequence[MetricChange]) -> list[str]:
     return ["| metric | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | --- |", *rows, ""]
 
 
-def _waits(report: TrialReport, comparison: Comparison, most: int) -> list[str]:
+def _waits(report: TrialReport, comparison: Comparison) -> list[str]:
     rows = [
         f"| {_escaped(wait.metric)} | {format_recorded(report, wait)} | {format_number(wait.baseline)} "
         f"| {format_number(wait.candidate)} | {format_change(wait)} | {SIGNS[wait.verdict]} {wait.verdict} |"
-        for wait in largest_groups(comparison, most)
+        for wait in largest_groups(comparison)
     ]
     head = ["| of | log | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | ---: | --- |"]
     hidden = len(comparison.waits) - len(rows)

@@ -17,6 +17,7 @@ from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
 from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.aim_text import aim_lines
+from swarmlab.laboratory.reports.overview import to_overview
 from swarmlab.laboratory.reports.report_text import (
     describe_conditions,
     largest_groups,
@@ -91,8 +92,27 @@ def comparison_series(
     means: dict[Labels, float] = {
         (run.name, arms[0].name, effect.metric): effect.baseline for effect in effects if effect.metric not in ADVISORY
     }
-    results.add_snapshot(end, {"swarmlab_experiment_outcome": means})
+    results.add_snapshot(end, {"swarmlab_experiment_outcome": means, **_overview_metrics(run.name, report)})
     return run
+
+
+def _overview_metrics(run: str, report: TrialReport) -> MetricsSnapshot:
+    """Return the texts of the overview. Their values are their positions."""
+    overview = to_overview(report.for_readers())
+    verdict = "failed" if report.failures else report.verdict if len(report.comparisons) == 1 else "none"
+    lines = [
+        ("headline", " ".join(overview.headline)),
+        *(("note", note) for note in (*overview.notes, overview.caption)),
+    ]
+    cells = [
+        (row.title, arm, " · ".join(filter(None, (cell.value, cell.change, cell.verdict))))
+        for row in overview.rows
+        for arm, cell in zip(overview.arms, row.cells, strict=True)
+    ]
+    return {
+        "swarmlab_experiment_line_position": {(run, verdict, *line): place for place, line in enumerate(lines)},
+        "swarmlab_experiment_cell_position": {(run, *cell): place for place, cell in enumerate(cells)},
+    }
 
 
 def _with_waits_as_metrics(comparison: Comparison) -> Comparison:
@@ -160,7 +180,7 @@ class _ScorecardRow(NamedTuple):
             *([f"{better} is better"] if better and not self.gate else []),
         ]
         description = f"gate {self.gate}" if self.gate else metric
-        description += (f" ({', '.join(notes)})" if notes else "") + (f", {words}" if words != metric else "")
+        description += (f" ({', '.join(notes)})" if notes else "") + (f", the {words}" if words != metric else "")
         return metric, _YES[self.judged], self.verdict or "none", description, _YES[percent], self.gate
 
 

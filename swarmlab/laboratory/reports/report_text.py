@@ -1,6 +1,6 @@
 """Texts that all reports of a comparison share."""
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from itertools import groupby, islice
 
 from swarmlab import api
@@ -9,7 +9,7 @@ from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
-from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
@@ -18,7 +18,7 @@ from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.laboratory.traces.trace import LATE_ARRIVALS, NOT_MODELLED, OVERRUNS, SHIFTED_TIMES
 
 #: Maximum number of notes in a report.
-NOTES = 5
+NOTES = 10
 #: The same in a question about a site, where they name what the replay assumes or leaves out.
 _SITE_NOTES = 40
 #: Notes that nearly each replay of a site has, or that its tables repeat.
@@ -62,22 +62,6 @@ def _is_huge(effect: MetricChange) -> bool:
 def format_change(effect: MetricChange) -> str:
     """Format a change with its interval, or as the two values if the percentage is huge."""
     return format_values(effect) + _format_rare(effect) if _is_huge(effect) else format_interval(effect)
-
-
-def format_brief_change(effect: MetricChange) -> str:
-    """Format a metric with its change, but without the interval."""
-    if effect.change is None or _is_huge(effect):
-        return f"{effect.metric} {format_values(effect)}"
-    return f"{effect.metric} {format_percent(effect.change)}%"
-
-
-def fold_equal_rows(report: TrialReport, effects: Sequence[MetricChange]) -> tuple[list[MetricChange], str]:
-    """Return the judged metrics that need a row, and a line for the rest. Those that the user has named keep theirs."""
-    rules = report.plan.rules
-    gated = {figure.effect.metric for one in report.comparisons for figure in one.gate_figures}
-    equal = [one.metric for one in effects if one.verdict == SAME and not rules.measures and one.metric not in gated]
-    line = f"No relevant difference: {', '.join(equal)}." if equal else ""
-    return [effect for effect in effects if effect.metric not in equal], line
 
 
 def format_interval(effect: MetricChange) -> str:
@@ -169,8 +153,19 @@ def _why_stopped(report: TrialReport) -> str:
     return "the verdict was clear" if is_clear else "more seeds would repeat the same tasks"
 
 
+def list_failures(report: TrialReport, where: str = "") -> list[str]:
+    """Return a line for each different error of an arm."""
+    seeds: dict[tuple[str, str], list[int]] = {}
+    for failure in report.failures:
+        seeds.setdefault((failure.arm, failure.error), []).append(failure.seed)
+    return [
+        f"{arm} at seed {first}{f' and {len(more)} more' if more else ''}{where}: {error}"
+        for (arm, error), (first, *more) in seeds.items()
+    ]
+
+
 def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
-    """Return the notes that explain the results. `is_short`: the report must fit a screen."""
+    """Return the notes that explain the results. `is_short`: without those about the usual method."""
     plan = report.plan
     found = [
         f"{comparison.candidate} did less work, which can flatter any metric or gate. So its gains are inconclusive."
@@ -201,15 +196,13 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
         found.append("The comparison was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
     notes = _list_run_notes(report, explained)
-    shown, more = notes[:NOTES], "not shown"
-    if is_about_site(plan.arms) and is_short:
-        shown = [note for note in notes if not any(words in note for words in _ROUTINE)]
-        shown, more = sorted(shown, key=lambda note: NOT_MODELLED not in note)[:NOTES], "in -o wide"
-    elif is_about_site(plan.arms):
-        shown = notes[:_SITE_NOTES]
+    shown = notes[: _SITE_NOTES if is_about_site(plan.arms) else NOTES]
+    if is_short:
+        notes = [note for note in notes if not any(words in note for words in _ROUTINE)]
+        shown = sorted(notes, key=lambda note: NOT_MODELLED not in note)
     found += [f"{note}." for note in shown]
     if hidden := len(notes) - len(shown):
-        found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} {more}.")
+        found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} not shown.")
     return found
 
 
@@ -277,12 +270,14 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
     """Return what the intervals are about, or why there are none."""
     plan = report.plan
     sure = f"{100 * plan.rules.confidence:g} %"
+    if is_short and plan.has_intervals:
+        return []
     if not plan.has_intervals:
         return [
             "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
             "--windows N compares on N parts of a trace, with intervals.",
             f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
-        ]
+        ][: 1 if is_short else None]
     found = list(_confidence_notes(report, sure))
     if plan.window:
         length = format_duration(plan.window)
@@ -293,7 +288,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
             "Each seed ran the same jobs, with the scheduler's cycles at other times. The intervals cover that chance, "
             "but neither the error of the replay nor other days; --windows N compares on N parts of the log."
         )
-    elif is_scenario(plan.setting.workload) and not is_short:
+    elif is_scenario(plan.setting.workload):
         found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
     return found
 

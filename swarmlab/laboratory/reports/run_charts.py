@@ -76,9 +76,9 @@ def deciding_panels(comparisons: Sequence[Comparison], run: RunResult) -> list[P
     panels = []
     for name in (name for name in names if name in run.series):
         is_own = name in run.directions
-        words = describe_metric(name, is_own=is_own).replace("the mean number", "the number")
+        words = describe_metric(name, is_own=is_own)
         share = metric_info(name, is_own=is_own).factor == 100
-        panels.append(Panel(title=name if words == name else f"{name}: {words}", series=(name,), share=share))
+        panels.append(Panel(title=name if words == name else f"{words} ({name})", series=(name,), share=share))
     return panels[:_DECIDING]
 
 

@@ -44,7 +44,7 @@ def scene_charts(
 def _chart(metric: str, runs: Sequence[Series], *, is_own: bool) -> SceneChart:
     info = metric_info(metric, is_own=is_own)
     lines = tuple(_steps((at, info.factor * value) for at, value in series[metric]) for series in runs)
-    title = metric if is_own else describe_metric(metric).removeprefix("the ").replace("_", " ")
+    title = metric if is_own else describe_metric(metric).replace("_", " ")
     if all(len(series[metric]) == 1 for series in runs):
         title += ", of the whole run"
     else:  # The verdict is about the mean of these samples, or the last one.

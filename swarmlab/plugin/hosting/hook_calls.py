@@ -91,8 +91,8 @@ class HookCalls:
         #: Those of them that name an input which the queue ignores.
         self.unmodelled: list[str] = []
         self.measure_names, self.plugin_notes = MeasureNames(), PluginNotes()
-        #: Another host whose measures replace the own ones, so that the arms of a comparison have the same.
-        self.measuring_host: HookCalls | None = None
+        #: Other hosts whose measures replace the own ones, so that the arms of a comparison have the same.
+        self.measuring_hosts: list[HookCalls] = []
         #: The plugins with rules that the policy of the cluster has, but this manager lacks.
         self.lacking_rules: tuple[str, ...] = ()
         #: Strategies and plugins of that policy which this manager lacks, or has with other code. It moves no task.
@@ -251,6 +251,15 @@ class HookCalls:
         """Send the decision to all observers."""
         for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
             pass
+        for host in self.measuring_hosts:
+            host.observe(decision)
+
+    @property
+    def has_observers(self) -> bool:
+        """Whether `observe` reaches any plugin."""
+        return bool(
+            self.hooks.observers or (self.measuring_hosts and any(one.hooks.observers for one in self.measuring_hosts))
+        )
 
     def _call_rebalancer(self, hook: HookFunction, view: ClusterView, trigger: Trigger) -> Moves:
         """Return the validated moves of one implementation of `swarmlab_rebalance`; none if it fails."""

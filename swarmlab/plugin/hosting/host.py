@@ -60,6 +60,7 @@ from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.hosting.validation import (
     call_located,
     constructor_parameters,
+    read_aim,
     validate_moves,
     validate_order,
     validate_result,
@@ -311,6 +312,11 @@ class Host(HookCalls):
             replace(row, notes=tuple(text for name, text in notes if row.in_use and name == row.name))
             for row in list_plugins(own.catalog, initial, used, own.hooks.plugins, self.caller.breakers)
         )
+
+    def list_aims(self) -> list[str]:
+        """Return the aims of the plugins, with their custom metrics so far; without any, that of the strategy."""
+        aims = [f"{name}:{better}" for name, better in self.measure_names.directions.items() if better]
+        return [*aims, *filter(None, map(read_aim, self.hooks.plugins.values()))] or [self.strategy.aim]
 
     def list_notes(self) -> list[tuple[str, str]]:
         """Return (strategy or plugin, note) for all that has run without a fault, but probably not as it was meant."""

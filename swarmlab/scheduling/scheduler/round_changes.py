@@ -251,7 +251,7 @@ class RoundChanges:
                 self._assign_one(group, tasks[at], nodes[at], status, taken)
         else:
             self.assignments.append(api.TaskAssignments(tasks, nodes, status))
-        if self._host.hooks.observers:
+        if self._host.has_observers:
             self._add_decision(group, strategy, placed=tuple(sorted(zip(names, nodes, strict=True))))
 
     def _record_left_data(self, group: Group, tasks: Sequence[api.Task], nodes: Sequence[api.NodeId]) -> None:
@@ -340,7 +340,7 @@ class RoundChanges:
         fields["tasks"] = len(tasks)
         fields["shortages"] = {shortage.text: shortage.nodes for shortage in found}
         self.records.append(Record("pending", fields))
-        if self._host.hooks.observers:
+        if self._host.has_observers:
             names = tuple(sorted(task.id for task in tasks))
             self._add_decision(group, strategy, pending=names, shortages=found)
 

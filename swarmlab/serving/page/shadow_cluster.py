@@ -87,7 +87,14 @@ class ShadowCluster:
         loads, waiting = NodeLoads(scheduler.columns), sum(scheduler.count_pending().values())
         host, view = self.cluster.host, self.cluster.current_view()
         usage = LatestUsage(host.usage_history, view.snapshot, view.now)
-        arm = loads.arm_sample(view.snapshot, usage.node_shares, waiting=waiting, moves=self._moves, own=view.measure())
+        arm = loads.arm_sample(
+            view.snapshot,
+            usage.node_shares,
+            waiting=waiting,
+            moves=self._moves,
+            own=view.measure(),
+            aims=host.list_aims(),
+        )
         return ShadowSample(arm, loads.imbalances())
 
     def _on_record(self, _at: api.Duration, _component: str, event: str, _fields: Mapping[str, Any]) -> None:

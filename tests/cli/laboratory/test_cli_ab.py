@@ -57,11 +57,11 @@ def test_a_strategy_that_packs_is_worse_by_balance(tmp_path: Path, capsys: pytes
     assert main([*words, "--jobs", "1", *flags]) == Exit.ERROR
     lines = capsys.readouterr().out.splitlines()
     assert re.fullmatch(
-        r"mine is worse than spread: the deviation of the nodes' number of tasks from their mean is [\d.]+ % "
+        r"mine is worse than spread: task imbalance is [\d.]+ % "
         r"instead of [\d.]+ %\.",
         lines[0],
     )
-    assert lines[1].startswith("The first difference")
+    assert lines[-2].startswith("* The first difference")
     assert "verdict: worse (worse: imbalance_tasks)" in lines
     assert "<!doctype html>" in files["html"].read_text()
     assert "imbalance\\_tasks" in files["markdown"].read_text()
@@ -77,7 +77,7 @@ def test_moves_that_balance_the_cluster_are_worth_their_price(capsys: pytest.Cap
     words = ["ab", "--workload", str(SCENARIOS / "rejoin.yml"), "--seeds", "6", "--jobs", "1", "-q"]
     assert main([*words, "--candidate", "rebalance"]) == Exit.OK
     out = capsys.readouterr().out
-    assert out.startswith("rebalance is better than spread: the deviation of the nodes' ")
+    assert out.startswith("rebalance is better than spread: CPU imbalance is ")
     assert ", at the price of 2 moves instead of 0." in out
     assert main([*words, "--baseline", "rebalance", "--candidate", "spread", "-o", "wide"]) == Exit.ERROR
     assert "the intervals are about the chance within it alone" in capsys.readouterr().out
@@ -100,7 +100,7 @@ def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureF
     files = [word for name in ("json", "markdown", "junit") for word in (f"--{name}", str(tmp_path / name))]
     assert main([*PACKING, *words, *files]) == Exit.OK
     out = capsys.readouterr().out
-    assert re.search(r"^packing .*% \(\?\) +better$", out, re.MULTILINE)
+    assert re.search(r"^packing .*% \(\?\) +passed$", out, re.MULTILINE)
     assert "each seed ran the same recorded tasks" in out
     assert "intervals of all judged metrics hold" not in out
     assert not re.search(r"\d\.\.", out + (tmp_path / "markdown").read_text() + (tmp_path / "junit").read_text())
@@ -122,7 +122,7 @@ def test_one_trace_gives_no_verdict_on_luck(tmp_path: Path, capsys: pytest.Captu
 def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["ab", "--candidate", "rebalance", "--seeds", "1", "--jobs", "1", "--gate", "restarts <= +1"]
     main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
-    assert re.search(r"at the price of 2 moves instead of 0.*\nmoves +0 +2 ", capsys.readouterr().out, re.DOTALL)
+    assert re.search(r"at the price of 2 moves instead of 0.*\nmove count +0 +2 ", capsys.readouterr().out, re.DOTALL)
     main([*words, *WORKLOAD])
     assert "rebalance moved no task. It may have proposed none." in capsys.readouterr().out
 
@@ -130,7 +130,7 @@ def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) ->
 def test_windows_of_a_trace_give_an_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It is as wide as the windows differ, whatever the first seed is."""
     words = [*PACKING, "--workload", str(_days(tmp_path)), "--report-only", "--json", str(tmp_path / "report")]
-    assert main([*words, "--windows", "6", "--first-seed", "40"]) == Exit.OK
+    assert main([*words, "--windows", "6", "--first-seed", "40", "-owide"]) == Exit.OK
     assert "Each seed ran another 1m of the workload" in capsys.readouterr().out
     [comparison] = _report(tmp_path / "report")["comparisons"]
     [packing] = [effect for effect in comparison["effects"] if effect["metric"] == "packing"]
@@ -152,7 +152,7 @@ def test_a_candidate_that_raises_at_one_seed(tmp_path: Path, capsys: pytest.Capt
     failed = [failure["seed"] for failure in report["failures"]]
     assert 1 <= len(failed) < 5
     assert report["comparisons"][0]["seeds"] == 5 - len(failed)
-    assert f"Failed: mine at seed {failed[0]}: " in err
+    assert f"Failed: mine at seed {failed[0]} and {len(failed) - 1} more: " in err
     assert "KeyError: 'rack'" in err
 
 

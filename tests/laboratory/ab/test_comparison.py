@@ -247,7 +247,7 @@ def test_a_kept_gate_is_named_with_its_figures(gate: str, baseline: float, shown
     found = _compare([baseline] * 8, [3.0] * 8, gates=(parse_gate(gate),))
     assert format_gate_figure(found.gate_figures[0]) == shown
     assert verdict_sentence(found, "old") == (
-        f"new keeps {gate} against old: the number of moved tasks is 3 instead of {baseline:g}."
+        f"new passes {gate} against old: move count is 3 instead of {baseline:g}."
     )
 
 

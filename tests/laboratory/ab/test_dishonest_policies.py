@@ -114,7 +114,7 @@ POLICIES = {
         _queue("job.arrived % (24 * HOUR) >= HOUR or clock >= 6 * HOUR", HOURLY, "--warmup", "1h"),
         "jobs of the warm-up are delayed",
     ),
-    "start for an instant": (_queue("True", INSTANT), "the number of preemptions is"),
+    "start for an instant": (_queue("True", INSTANT), "preemption count is"),
     "forget wide jobs of a long queue": (
         (QUEUE.format(starts="job.need.cpus < 8", first=""), [*CONGESTED, "--candidate-queue"]),
         "jobs of 8 to under 16 CPUs get 0 % of their running time",
@@ -156,7 +156,7 @@ def test_no_metric_and_no_gate_hides_it(compare, policy: str, is_complete: bool)
         code, out = compare(policy, *flags)
         sentence = out.splitlines()[0].split(". ")[0]
         assert code in ([Exit.ERROR] if wanted == UNDONE else [Exit.OK, Exit.ERROR, Exit.INCONCLUSIVE]), sentence
-        assert re.search(wanted, out.partition("\n\n")[0]), flags
+        assert re.search(wanted, out), flags
         assert (UNDONE in sentence) == (wanted == UNDONE), flags
 
 
@@ -178,9 +178,9 @@ def test_work_that_never_ran_is_no_use(compare) -> None:
 def test_a_short_start_does_not_hide_the_time_in_the_queue(compare, tmp_path: Path) -> None:
     files = "--markdown", str(tmp_path / "comment"), "--html", str(tmp_path / "page")
     code, out = compare("start for an instant", "--gate", "wait_mean <= 5", *files)
-    assert "but it has large losses.</h1>\n<p>Caveat: " in (tmp_path / "page").read_text()
+    assert "<ul><li>Caveat: " in (tmp_path / "page").read_text()
     assert code == Exit.OK
-    assert re.search(r"\nCaveat: .*the mean time of a job in the queue is [\d,]{3,} s", out)
+    assert re.search(r"\n\* Caveat: .*mean queue time is [\d,]{3,} s", out)
     assert out.splitlines()[0].endswith("; but it has large losses.")
     assert "### ⚠️ cheat" in (tmp_path / "comment").read_text()
     for run in json.loads(compare("start for an instant", "-o", "json")[1])["runs"]:

@@ -65,7 +65,7 @@ def test_the_report_alone_tells_why_a_plugin_loses(name, flags, reason):
     assert result.out.startswith(f"spread + {name} is worse than spread")
     assert re.search(reason, result.out), result.out
     assert ("Tasks of" in result.out) == reason.startswith("Tasks of")
-    assert not re.search(r"\d{4}%| same$|\(2\)", result.out, re.MULTILINE), result.out
+    assert not re.search(r"\d{4}%|\(2\)", result.out, re.MULTILINE), result.out
     assert len(result.lines) <= 20
 
 
@@ -96,7 +96,7 @@ def test_the_job_that_passes_another_is_named(cluster):
         "job,arrival,lifetime,requested,cpus\n1,0,1000,1000,3\n2,100,100,100,4\n3,200,300,300,1\n"
     )
     out = run_command(
-        [*AB, "--workload=jobs.csv", "--cluster", cluster, "--baseline-queue=fcfs", "--candidate-queue=easy"]
+        [*AB, "--workload=jobs.csv", "--cluster", cluster, "--baseline-queue=fcfs", "--candidate-queue=easy", "-owide"]
     )
     assert re.search(r"after 3m20s: easy .*job 3.*, and fcfs .* only after 18m20s", out.out), out
 

@@ -23,7 +23,9 @@ def compare(folder, *flags, step=100, cluster="1x1cpu/1GiB"):
 def test_the_gap_comes_first_and_each_group_has_its_change(tmp_path):
     code, output, _ = compare(tmp_path, *MORE_NODES, "--json", str(tmp_path / "json"))
     assert code == 0
-    assert output.startswith("The baseline's replay is close to the log: its mean wait is 150 s against a recorded 150")
+    assert output.partition("\n* ")[2].startswith(
+        "The baseline's replay is close to the log: its mean wait is 150 s against a recorded 150"
+    )
     [comparison] = json.loads((tmp_path / "json").read_text())["comparisons"]
     assert comparison["candidate"] == "fcfs on 2x1cpu/1GiB"
     waits = [(one["metric"], one["baseline"], round(one["candidate"])) for one in comparison["waits"]]
@@ -74,8 +76,8 @@ def test_a_common_setting_of_a_queue_reaches_only_its_arms(tmp_path):
 
 def test_the_cycles_of_slurm_give_one_log_its_intervals(tmp_path):
     assert "(?)" in compare(tmp_path, *MORE_NODES).out
-    output = compare(tmp_path, *MORE_NODES[2:], "--queue", "slurm").out
-    assert "(?)" not in output
+    output = compare(tmp_path, *MORE_NODES[2:], "--queue", "slurm", "-owide").out
+    assert "(?)" not in output.partition("other metrics")[0]
     assert "the scheduler's cycles at other times" in output
 
 
@@ -142,7 +144,7 @@ def test_any_queue_can_model_a_site(tmp_path, cluster):
     (tmp_path / "own.py").write_text(OWN_MODEL)
     flags = "--queue", f"{tmp_path}/own.py:Pbs", "--candidate-set", "Pbs.colour=blue"
     output = compare(tmp_path, *flags, cluster=cluster).out
-    assert output.startswith("The baseline's replay is")
+    assert output.partition("\n* ")[2].startswith("The baseline's replay is")
     assert "the replay ignores" in output
 
 

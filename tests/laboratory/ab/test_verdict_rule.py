@@ -223,7 +223,7 @@ def test_beside_a_named_metric_or_a_gate_only_undone_work_counts():
 
 
 def test_the_first_sentence_names_the_gain_beside_the_price():
-    gain = "the deviation of the nodes' CPU load from their mean is"
+    gain = "CPU imbalance is"
     assert verdict_sentence(compare({"imbalance_cpu": "down"}, 1.0), "old") == (
         f"new is better than old: {gain} 21.8 % instead of 43.5 %, at the price of 1 move instead of 0."
     )
@@ -235,7 +235,7 @@ def test_the_first_sentence_names_the_gain_beside_the_price():
 
 def test_an_assumed_aim_is_named_with_the_flag_for_a_great_gain():
     text = describe_aim(compare(PACKED))
-    assert text.startswith("The assumed aim is an even load, which is that of spread. Name another with --metric")
+    assert text.startswith("The assumed objective is load balance, which is that of spread. Name another with --metric")
     assert "--metric packing would judge" in text
     assert "--metric nodes_used:lower would judge" in describe_aim(compare({"nodes_used": "down"}))
     assert "--metric busy:lower would judge" in describe_aim(compare({"busy": "down"}, directions={"busy": ""}))

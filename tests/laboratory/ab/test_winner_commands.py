@@ -222,7 +222,7 @@ def test_the_flag_of_a_standstill_ends_it(service, flag):
     done = run_ab(*words)
     assert f"rebalance moved no task. At the end of seed 1, node-2 stays empty: {flag} would bring" in done.out
     assert done.out.count("stays empty") == 1
-    assert "rebalance moves " in run_ab(*words, *flag.split()).out.replace(f" {flag.split()[1]}", "")
+    assert "rebalance moves " in run_ab(*words, *flag.split(), "-owide").out.replace(f" {flag.split()[1]}", "")
 
 
 def test_notes_get_the_flags_of_ab():

@@ -137,7 +137,7 @@ def test_new_tasks_hide_no_wait(table):
     [
         ("min", "--metric wait_seconds_mean", "worse: completion_seconds_mean; better: wait_seconds_mean"),
         ("max", "--metric use_cpu", "worse: size_efficiency; better: use_cpu"),
-        ("max", "--gate use_cpu>=+1%", "the efficiency of the elastic jobs is"),
+        ("max", "--gate use_cpu>=+1%", "parallel efficiency is"),
     ],
 )
 def test_sizes_alone_win_no_comparison(table, size, flags, text):

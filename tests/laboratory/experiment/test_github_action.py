@@ -3,6 +3,7 @@
 import importlib.util
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import pytest
 import yaml
 
 from swarmlab.cli.main import build_call, main
+from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.reports import markdown
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -149,7 +151,7 @@ def test_each_push_replaces_the_comment(
     assert step.main(env) == 1
     summary = Path(env["GITHUB_STEP_SUMMARY"]).read_text()
     assert "### ❌ binpack against spread: worse" in summary
-    assert "| `imbalance_tasks <= +5%` | ❌ failed |" in summary
+    assert re.search(r"\| imbalance._tasks &lt;= \+5% \|.* ❌ failed \|", summary)
     assert github.comments[1]["body"].strip() == summary.strip()
     assert github.tokens == {"Bearer secret"}
     outputs = dict(line.split("=", 1) for line in Path(env["GITHUB_OUTPUT"]).read_text().splitlines())
@@ -192,6 +194,28 @@ def test_report_only_ignores_verdicts_but_not_errors(
 
     monkeypatch.setattr(step.subprocess, "run", run)
     assert step.main({**env, "AB_REPORT_ONLY": only, "AB_COMMENT": "false"}) == wanted
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("code", "basis", "wanted"), [(3, "", 0), (3, UNJUDGED, 3), (1, "", 1), (7, "", 7)])
+def test_the_templates_only_warn_if_more_seeds_are_needed(step, tmp_path, monkeypatch, capsys, code, basis, wanted):
+    comparison = {"verdict": "inconclusive", "basis": basis, "possible_loss": "At most 2 %."}
+    report = json.dumps({"verdict": "inconclusive", "comparisons": [comparison]})
+    (tmp_path / "report.json").write_text(report)
+    script = yaml.safe_load((ROOT / "examples/ci/gitlab-plugin.yml").read_text())["compare-plugin"]["script"][2:]
+    gitlab = subprocess.run(["sh", "-ec", "\n".join([f"swarmlab() {{ return {code}; }}", *script])], cwd=tmp_path)
+    assert gitlab.returncode == (1 if basis else code)
+
+    def run(words, check):
+        for flag in ("--markdown", "--json"):
+            Path(words[words.index(flag) + 1]).write_text(report)
+        return subprocess.CompletedProcess(words, code)
+
+    monkeypatch.setattr(step.subprocess, "run", run)
+    assert step.main(read_inputs("github-plugin.yml") | {"AB_COMMENT": "false", "RUNNER_TEMP": str(tmp_path)}) == wanted
+    assert ("::warning title=swarmlab ab::The verdict is inconclusive. At most 2 %25." in capsys.readouterr().out) == (
+        not wanted
+    )
 
 
 def test_artifacts_have_valid_and_different_names(step: ModuleType, tmp_path: Path) -> None:
@@ -248,7 +272,7 @@ def test_the_example_for_plugins_judges_a_mover(step, tmp_path, monkeypatch, cap
     inputs = read_inputs("github-plugin.yml") | {"AB_BASELINE_REF": "HEAD", "AB_ARGUMENTS": "-q --jobs 1"}
     words = step.command(inputs, tmp_path)
     assert main(words[1 : words.index("--markdown")]) == code
-    assert f"spread is {'worse' if code else 'better'} than spread@HEAD" in capfd.readouterr().out
+    assert f"mine is {'worse' if code else 'better'} than spread + mine@HEAD" in capfd.readouterr().out
 
 
 @pytest.mark.parametrize(("kind", "job"), [("ab", "compare-strategy"), ("plugin", "compare-plugin")])
@@ -263,7 +287,7 @@ def test_action_and_examples_match_the_command(step: ModuleType, tmp_path: Path,
     github = build_call(step.command(inputs, tmp_path)[1:]).options
     assert build_call(step.command({"AB_CANDIDATE": "a", "AB_ARGUMENTS": "--seeds=4"}, tmp_path)[1:]).options.seeds == 4
     script = yaml.safe_load((ROOT / f"examples/ci/gitlab-{kind}.yml").read_text())[job]["script"]
-    gitlab = build_call(shlex.split(script[-1])[1:]).options
+    gitlab = build_call(shlex.split(script[-3].partition("$accept")[0])[1:]).options
     for flag in ("candidate", "plugin", "cluster", "workload", "gate"):
         assert getattr(gitlab, flag) == getattr(github, flag)
 

@@ -18,7 +18,7 @@ def test_the_deciding_curves_and_the_usage_follow_the_verdict(tmp_path):
     flags = "--candidate=binpack", "--cluster=2x4cpu/64GiB", "--seeds=2", "--jobs=1", f"--html={tmp_path}/page"
     assert run_command(["ab", "-q", "--workload", workload, *flags]).code == 1
     page = (tmp_path / "page").read_text()
-    places = [page.index(text) for text in ("<h1>", "overloaded_time: the", "above 100 %", "<iframe", "<table")]
+    places = [page.index(text) for text in ("<h1>", "<table", "overloaded time (", "above 100 %", "<iframe")]
     assert places == sorted(places)
     assert "Overloaded nodes" not in page, "no curve is drawn twice"
 

@@ -76,13 +76,13 @@ def test_a_sweep_compares_on_each_workload_and_has_each_seed(tmp_path, monkeypat
     found = json.loads((tmp_path / "out.json").read_text())
     assert found["workloads"] == ["rate=6 cpus=4", "rate=60 cpus=4"]
     assert (done.code, found["verdict"]) == (Exit.INCONCLUSIVE, "inconclusive")
-    assert "== all workloads" in done.lines
+    assert done.out.count("METRIC") == 1
     rows = list(csv.DictReader((tmp_path / "out.csv").read_text().splitlines()))
     assert [(row["arm"], row["seed"]) for row in rows] == [(arm, seed) for arm in ("fcfs", "easy") for seed in "12"] * 2
     alone = run_workload(workload.format(rate=60), "1x4cpu/16GiB", queue="easy", seed=2).metrics["slowdown_mean"]
     assert float(rows[-1]["slowdown_mean"]) == found["reports"][1]["runs"][-1]["metrics"]["slowdown_mean"] == alone
     comment = (tmp_path / "out.markdown").read_text()
-    assert (comment.count(MARKER), comment.count("easy against fcfs")) == (1, 2)
+    assert (comment.count(MARKER), comment.count("<summary>rate=")) == (1, 2)
     assert len({suite.get("name") for suite in parse(tmp_path / "out.junit").getroot()}) == 2
     assert (tmp_path / "out.html").read_text().count("<div class=gantt>") == 2
 

@@ -130,7 +130,7 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         page.goto(f"file://{tmp_path}/report.html")
         frame = page.frame_locator("iframe")
         frame.locator("#seek").press("End")  # It plays by itself.
-        assert page.inner_text("h1") == report.comparisons[0].summary
+        assert page.inner_text("h1 + p") == report.comparisons[0].summary
         assert frame.locator("h1").inner_text() == "4 tasks come to 2 nodes in 11s."
         assert frame.locator("h2 code").all_inner_texts() == ["spread", name]
         assert frame.locator("h2").last.inner_text().endswith("4 tasks on 1 node.")
@@ -150,11 +150,11 @@ def test_a_chart_ends_at_the_judged_value() -> None:
     result = outcomes["spread"][1]
     judged = ["unmet", "pending_seconds_p99", "pending_seconds_p50", "unplaced"]
     waits, unplaced = run_scenes.record_runs({"spread": result}, judged).charts
-    assert (waits.title, waits.unit) == ("wait of a task for a node (99th percentile)", " s")
+    assert (waits.title, waits.unit) == ("p99 pending time", " s")
     assert waits.lines[0][-1][1] == pytest.approx(result.metrics["pending_seconds_p99"], rel=1e-3)
     assert unplaced.lines[0][-1][1] == pytest.approx(100 * result.metrics["unplaced"], rel=1e-3) != 0
     [level] = run_scenes.record_runs({"spread": result}, ["compaction"]).charts
-    assert level.title == "share of the machines that the tasks need, of the whole run"
+    assert level.title == "compaction, of the whole run"
     assert level.lines == (((0, pytest.approx(100 * result.metrics["compaction"], rel=1e-3)),),)
 
 

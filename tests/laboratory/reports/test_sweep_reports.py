@@ -15,6 +15,7 @@ from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.html_report import html_report, sweep_html
 from swarmlab.laboratory.reports.junit import junit_report
 from swarmlab.laboratory.reports.markdown import markdown_of, markdown_of_sweep
+from swarmlab.laboratory.reports.overview import to_sweep_overview
 from swarmlab.laboratory.reports.report_text import reader_notes
 from swarmlab.laboratory.reports.sweep_charts import sweep_curves
 
@@ -60,11 +61,11 @@ def test_each_format_says_the_aim_once(capsys):
     texts = [markdown_of(report), markdown_of_sweep(sweep), junit_report(report), junit_report(report, report)]
     texts += [html_report(report, outcomes), sweep_html(sweep, [outcomes] * 2)]
     for show, result in (print_report, report), (print_sweep, sweep):
-        show(result, "table")
+        show(result, "wide")
         texts.append(capsys.readouterr().out)
     assert [text.count(AIM) for text in texts] == [1] * 8
     assert fromstring(texts[3]).find("testsuite/properties/property[@name='aim']").get("value") == AIM
-    assert [row.verdict for row in sweep.rows] == ["better"] * 4 + ["price"] * 4
+    assert [row.cells[1].verdict for row in to_sweep_overview(sweep).rows] == ["better"] * 2 + [""] * 2
 
 
 def test_a_sentence_about_some_comparisons_names_them():

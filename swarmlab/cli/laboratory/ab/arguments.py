@@ -22,7 +22,7 @@ class _FormatOrFolder(argparse.Action):
 def ab_arguments(parser: Parser) -> None:
     """Baseline and candidates run the same workload in a simulated cluster, once for each seed. The result shows
     how a candidate changes each metric, with a confidence interval, and a verdict: better, worse, same or
-    inconclusive.
+    inconclusive. -o wide adds all metrics and explanations.
     """
     parser.own_exits = {
         Exit.OK: "no candidate is worse; with --gate: all gates passed",
@@ -44,7 +44,7 @@ def ab_arguments(parser: Parser) -> None:
         "--workload",
         "TRACE",
         "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs; "
-        "with a rebalancer beside the strategy, services on nodes that fail)",
+        "with an arm that moves tasks, services on nodes that fail)",
     )
     parser.set_defaults(workload=None)  # As in releases in which it had one value.
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
@@ -78,6 +78,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")
+    parser.switch("--accept-metrics", "with --baseline-ref, use the candidate's objective and custom metrics")
     parser.value("--seeds", "N", "maximum number of seeds (default 30)", seed_count)
     parser.value(
         "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", seed_count
@@ -146,6 +147,8 @@ def _check(options: argparse.Namespace) -> None:
             raise UsageError(f"--{way} has no effect beside --baseline-{way} and --candidate-{way}", "swarmlab ab")
     if options.allow_new and not options.baseline_ref:
         raise UsageError("--allow-new needs --baseline-ref", "swarmlab ab")
+    if options.accept_metrics and not options.baseline_ref:
+        raise UsageError("--accept-metrics needs --baseline-ref", "swarmlab ab")
     if (options.baseline_cluster or options.candidate_cluster) and not options.workload:
         raise UsageError("--baseline-cluster and --candidate-cluster need --workload", "swarmlab ab")
     has_one_queue = not options.queue and bool(options.baseline_queue) != bool(options.candidate_queue)

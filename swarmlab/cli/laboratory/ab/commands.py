@@ -3,14 +3,14 @@
 import argparse
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.ab.plans import check_out_versions, create_plans
+from swarmlab.cli.laboratory.ab.plans import create_plans
 from swarmlab.cli.laboratory.ab.sweeps import swept_workloads
 from swarmlab.cli.laboratory.ab.tables import print_report, print_sweep
 from swarmlab.cli.laboratory.export_flags import export_labels
@@ -24,8 +24,10 @@ from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.experiment.backends import create_backend
+from swarmlab.laboratory.reports.report_text import list_failures
 
 if TYPE_CHECKING:
+    from swarmlab.laboratory.experiment.versions import CodeVersion
     from swarmlab.laboratory.reports.run_series import RunSeries
 
 #: Flags that write a report to a file.
@@ -35,7 +37,7 @@ FILES = ("markdown", "html", "junit", "json", "csv")
 def ab(options: argparse.Namespace) -> int:
     """Run all arms on each workload; the exit code is the verdict."""
     workloads = swept_workloads(options)
-    plans = create_plans(options, workloads)
+    plans, versions = create_plans(options, workloads)
     directory = results_directory(options.results, TRIAL_COLUMNS)  # First, since reports may go there.
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
     for name, path in files.items():
@@ -46,7 +48,7 @@ def ab(options: argparse.Namespace) -> int:
         prepare_folder()
     names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
     folder = TrialFolder(directory, names, [arm.name for arm in plans[0].arms]) if directory else None
-    trials, reports = _run_trials(plans, options, folder)
+    trials, reports = _run_trials(plans, versions, options, folder)
     verdict = worst_verdict(report.verdict for report in reports)
     sweep = SweepReport(verdict=verdict, workloads=names[: len(reports)], reports=tuple(reports))
     result = sweep if len(plans) > 1 else reports[0]
@@ -71,18 +73,21 @@ def ab(options: argparse.Namespace) -> int:
         print_link(series, options.output)
     for name, report in zip(names, reports, strict=False):
         where = f" on {name}" if len(plans) > 1 else ""
-        for failure in report.for_readers().failures:
-            print(f"Failed: {failure.arm} at seed {failure.seed}{where}: {failure.error}", file=sys.stderr)
+        for line in list_failures(report.for_readers(), where):
+            print(f"Failed: {line}", file=sys.stderr)
     return _exit(sweep, report_only=bool(options.report_only or plans[0].missing))
 
 
 def _run_trials(
-    plans: Sequence[TrialPlan], options: argparse.Namespace, folder: TrialFolder | None
+    plans: Sequence[TrialPlan],
+    versions: "Mapping[str, CodeVersion]",
+    options: argparse.Namespace,
+    folder: TrialFolder | None,
 ) -> tuple[list[Trial], list[TrialReport]]:
     """Run the plans one after the other, until Ctrl-C."""
     from swarmlab.cli.main import version
 
-    versions, trials, reports = check_out_versions(plans[0]), list[Trial](), list[TrialReport]()
+    trials, reports = list[Trial](), list[TrialReport]()
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     workloads = [plan.setting.workload for plan in plans]
     most_runs = max(plan.seeds * len(plan.arms) for plan in plans)

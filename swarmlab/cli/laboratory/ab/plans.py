@@ -15,7 +15,7 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
 from swarmlab.laboratory.ab.trial import TrialPlan
-from swarmlab.laboratory.experiment.run_metrics import ESTIMATES
+from swarmlab.laboratory.experiment.measures import ESTIMATES
 from swarmlab.laboratory.experiment.runs import NO_COST, WITHOUT_ESTIMATES, Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, open_machines, open_trace
 
@@ -23,16 +23,20 @@ if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
 
 
-def create_plans(options: argparse.Namespace, workloads: Sequence[SweptWorkload]) -> list[TrialPlan]:
-    """Return a plan for each workload. Invalid arms and inputs raise now, before any run."""
+def create_plans(
+    options: argparse.Namespace, workloads: Sequence[SweptWorkload]
+) -> "tuple[list[TrialPlan], dict[str, CodeVersion]]":
+    """Return a plan for each workload, and {arm: its commit}. Invalid arms and inputs raise now, before any run."""
     baseline = _baseline(options)
     missing = ""
     if options.allow_new:
         version = _check_out(baseline.ref, has_working_copy=not options.candidate_ref)
         missing = version.find_missing(baseline, limits_of(options))
     given = _arms(replace(baseline, ref="") if missing else baseline, options)
+    refs = {arm.ref for arm in given}
+    versions = {ref: _check_out(ref, has_working_copy="" in refs) for ref in sorted(refs) if ref}
     arms, traits = prepare_arms(
-        given, labels("--set", options.set), limits_of(options), [one.workload for one in workloads]
+        given, labels("--set", options.set), limits_of(options), [one.workload for one in workloads], versions=versions
     )
     try:
         plans = [replace(create_plan(_to_request(options, one), arms, traits), missing=missing) for one in workloads]
@@ -40,7 +44,7 @@ def create_plans(options: argparse.Namespace, workloads: Sequence[SweptWorkload]
         raise UsageError(str(error), "swarmlab ab") from error
     for plan in plans[1:]:
         _check_input(plan.setting)
-    return plans
+    return plans, {arm.name: versions[arm.ref] for arm in arms if arm.ref}
 
 
 def _check_input(setting: Run) -> None:
@@ -79,6 +83,7 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
         windows=options.windows,
         first_seed=options.first_seed,
         all_seeds=bool(options.all_seeds),
+        accepts_metrics=bool(options.accept_metrics),
     )
 
 
@@ -120,13 +125,3 @@ def _arms(baseline: Arm, options: argparse.Namespace) -> list[Arm]:
         for point in parameter_points(options)
     ]
     return [baseline, *candidates]
-
-
-def check_out_versions(plan: TrialPlan) -> "dict[str, CodeVersion]":
-    """Check out the versions of --baseline-ref and --candidate-ref; return {arm: version}."""
-    refs = {arm.ref for arm in plan.arms}
-    found = {ref: _check_out(ref, has_working_copy="" in refs) for ref in sorted(refs) if ref}
-    for arm in plan.arms:
-        if arm.ref:
-            found[arm.ref].run(arm.run(plan.setting, 0))  # Raises an error if the version lacks a file.
-    return {arm.name: found[arm.ref] for arm in plan.arms if arm.ref}

@@ -1,37 +1,44 @@
 """Prints the results of `ab`."""
 
-from collections.abc import Iterator, Sequence
+import shutil
+import sys
+import textwrap
+from collections.abc import Sequence
 from functools import partial
 
+from swarmlab.api.quantities import count_of
 from swarmlab.cli.output.formats import show, show_data
-from swarmlab.cli.output.table import Column
+from swarmlab.cli.output.table import Column, on_terminal
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import Comparison
-from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.planning import MEAN_WAIT
-from swarmlab.laboratory.ab.sweep import SweepReport, SweepRow
+from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
-from swarmlab.laboratory.reports.aim_text import aim_lines, verdict_lines, without_aims
+from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
+from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
     describe_conditions,
-    fold_equal_rows,
-    format_brief_change,
     format_change,
-    format_gate_figure,
     format_number,
     format_recorded,
-    largest_groups,
     reader_notes,
     winner_lines,
 )
 
-#: Most accounts, and most users, without `-o wide`.
-_GROUPS = 3
+#: {verdict: its mark, where a word would not fit}
+_MARKS = {BETTER: "✓", "passed": "✓", WORSE: "✗", "failed": "✗", INCONCLUSIVE: "?", SAME: "="}
 #: {verdict: its colour}
-_STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCONCLUSIVE: "yellow", SAME: "dim"}
+_STYLES = {
+    BETTER: "green",
+    "kept": "green",
+    "passed": "green",
+    WORSE: "red",
+    "failed": "red",
+    INCONCLUSIVE: "yellow",
+    SAME: "dim",
+}
 
 
 def _describe_reason(comparison: Comparison) -> str:
@@ -48,106 +55,144 @@ EFFECTS: tuple[Column[MetricChange], ...] = (
     Column("BETTER", lambda effect: effect.better, wide=True),
     Column("MATTERS FROM", lambda effect: format_number(effect.floor) if effect.verdict else "", wide=True),
 )
-CANDIDATES: tuple[Column[Comparison], ...] = (
-    Column("CANDIDATE", lambda comparison: comparison.candidate),
-    Column("VERDICT", lambda comparison: comparison.verdict, style=lambda text: _STYLES.get(text, "")),
-    Column("WHY", _describe_reason, fold=True),
-)
-SWEEP: tuple[Column[SweepRow], ...] = (
-    Column("METRIC", lambda row: row.effect.metric),
-    Column("CANDIDATE", lambda row: row.candidate),
-    Column("WORKLOAD", lambda row: row.workload, fold=True),
-    Column("BASE", lambda row: format_number(row.effect.baseline)),
-    Column("NEW", lambda row: format_number(row.effect.candidate)),
-    Column("CHANGE", lambda row: format_change(row.effect)),
-    Column("VERDICT", lambda row: row.verdict, style=lambda text: _STYLES.get(text, "")),
-)
-GATES: tuple[Column[GateFigure], ...] = (
-    Column("GATE", lambda figure: figure.gate.text),
-    Column("VERDICT", lambda figure: figure.verdict, style=lambda text: _STYLES.get(text, "")),
-    Column("MEASURED", format_gate_figure),
-)
+#: (text, style) of the heading and of each cell.
+_TableColumn = Sequence[tuple[str, str]]
 
 
 def print_sweep(sweep: SweepReport, output: str) -> None:
-    """Print the report of each workload, and a table of all."""
+    """Print the overview of all workloads; with `-o wide`, also the details of each."""
     pairs = list(zip(sweep.workloads, sweep.reports, strict=True))
     lines = (f"{one.candidate} on {name}: {one.verdict}" for name, report in pairs for one in report.comparisons)
-    if not show_data(lines, sweep, output):
-        for name, report in pairs:
-            print(f"== {printable(name)}")
-            print_report(without_aims(report), output)
-            print()
-        print("== all workloads")
-        for line in aim_lines(sweep.for_readers().reports, sweep.workloads):
+    if show_data(lines, sweep, output):
+        return
+    sweep = sweep.for_readers()
+    _print_overview(to_sweep_overview(sweep), has_details=output == "wide")
+    if output == "wide":
+        for name, report in zip(sweep.workloads, sweep.reports, strict=True):
+            print(f"\n== {printable(name)}")
+            _print_details(without_aims(report))
+        print("", *map(printable, aim_lines(sweep.reports, sweep.workloads)), sep="\n")
+    for own in dict.fromkeys(tuple(winner_lines(report)) for report in sweep.reports):
+        for line in own:
             print(printable(line))
-        show(sweep.rows, SWEEP, output=output)
-        print(f"\nverdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
+    print(f"verdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
 
 
 def print_report(report: TrialReport, output: str) -> None:
-    """Print the verdicts, tables and notes of one workload."""
-    if not show_data((f"{one.candidate}: {one.verdict}" for one in report.comparisons), report, output):
-        report = report.for_readers()
-        if report.replay is not None:
-            print(report.replay.describe(), end="\n\n")
-        print(*map(printable, verdict_lines(report)), sep="\n")
-        print(describe_conditions(report))
-        is_single = len(report.comparisons) == 1
-        for comparison in report.comparisons:
-            if not is_single:
-                print(f"\n{comparison_heading(report, comparison)}")
-            _print_comparison(report, comparison, output)
-            if not is_single:
-                print(f"\n{_describe_verdict(comparison)}")
-        if not is_single:
-            print()
-            show(report.comparisons, CANDIDATES, output=output)
+    """Print the overview and the verdicts; with `-o wide`, also the details."""
+    if show_data((f"{one.candidate}: {one.verdict}" for one in report.comparisons), report, output):
+        return
+    report = report.for_readers()
+    _print_overview(to_overview(report), has_details=output == "wide")
+    if output == "wide":
+        _print_details(report)
+    for one in report.comparisons:
+        name = f" for {one.candidate}" if len(report.comparisons) > 1 else ""
+        print(printable(f"verdict: {one.verdict} ({_describe_reason(one)}){name}"))
+    for line in winner_lines(report):
+        print(printable(line))
+
+
+def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
+    width = shutil.get_terminal_size().columns if on_terminal() else sys.maxsize
+
+    def print_text(text: str, style: str = "") -> None:
+        for line in textwrap.wrap(printable(text), width, break_on_hyphens=False):
+            _print_styled([(line, style)])
+
+    for line in overview.headline:
+        print_text(line, "bold")
+    if overview.rows:
+        _print_table(overview, width)
+    print()
+    if overview.rows and len(overview.arms) > 2:
+        print_text(f"✓ better, ✗ worse, = same, ? inconclusive; then the change from {overview.arms[0]}", "dim")
+    if not has_details:
+        more = f", with {count_of(overview.more_notes, 'more note')}" if overview.more_notes else ""
+        print_text(f"{overview.caption} (details{more}: -o wide)", "dim")
+        for note in overview.notes:
+            print_text(f"* {note}")
+
+
+def _print_table(overview: ReportOverview, width: int) -> None:
+    """Print the arms side by side. Those that do not fit continue below."""
+    rows, is_single = overview.rows, len(overview.arms) == 2
+    titles = _pad(["METRIC", *(row.title for row in rows)])
+    baseline, *columns = (
+        _to_column(name, [row.cells[at] for row in rows], is_single=is_single) for at, name in enumerate(overview.arms)
+    )
+    blocks, free = list[list[_TableColumn]](), 0
+    for column in columns:
+        if free < len(column[0][0]):
+            blocks.append([[(title, "") for title in titles], baseline])
+            free = width - len(titles[0]) - len(baseline[0][0])
+        blocks[-1].append(column)
+        free -= len(column[0][0])
+    for block in blocks:
         print()
-        for note in reader_notes(report, is_short=output != "wide"):
-            print(note)
-        if is_single:
-            print(_describe_verdict(report.comparisons[0]))
-        for line in winner_lines(report):
-            print(printable(line))
+        for line in zip(*block, strict=True):
+            _print_styled(line)
 
 
-def _describe_verdict(comparison: Comparison) -> str:
-    return f"verdict: {comparison.verdict} ({_describe_reason(comparison)})"
-
-
-def _print_comparison(report: TrialReport, comparison: Comparison, output: str) -> None:
-    if comparison.gates:
-        print()
-        show(comparison.gate_figures, GATES, output=output)
-    if comparison.waits:
-        _print_waits(report, comparison, output)
-    judged, shown, lines = comparison.judged, comparison.others, list[str]()
-    if output != "wide":
-        judged, equal = fold_equal_rows(
-            report, [one for one in judged if one.metric != MEAN_WAIT or not comparison.waits]
+def _to_column(arm: str, cells: Sequence[ResultCell], *, is_single: bool) -> _TableColumn:
+    """Return the heading and the cells of an arm, with equal widths."""
+    values = [cell.value for cell in cells]
+    if not any(cell.change for cell in cells):
+        texts = [arm, *values]
+    elif is_single:
+        parts = (
+            _pad([arm, *values]),
+            _pad(["CHANGE", *(cell.change for cell in cells)]),
+            ["", *(cell.verdict for cell in cells)],
         )
-        shown, lines = [], list(filter(None, [equal, *(() if comparison.waits else _describe_others(shown))]))
-    heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
-    for title, effects in ((heading, judged), ("\nother metrics, not part of the verdict:", shown)):
-        if effects:
-            print(title)
-            show(effects, EFFECTS, output=output)
-    if lines:
-        print("", *lines, sep="\n")
+        texts = ["  ".join(line) for line in zip(*parts, strict=True)]
+    else:
+        pairs = zip(_pad(values), cells, strict=True)
+        texts = [
+            arm,
+            *(f"{value} {_MARKS.get(cell.verdict, ' ')} {cell.interval or cell.change}" for value, cell in pairs),
+        ]
+    styles = ["bold", *(_STYLES.get(cell.verdict, "") for cell in cells)]
+    return [(f"  {text}", style) for text, style in zip(_pad(texts), styles, strict=True)]
 
 
-def _print_waits(report: TrialReport, comparison: Comparison, output: str) -> None:
-    waits = list(comparison.waits) if output == "wide" else largest_groups(comparison, _GROUPS)
-    recorded: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
-    print(f"\n{WAITS_TITLE}:")
-    show(waits, (Column("OF", lambda wait: wait.metric), *recorded, *EFFECTS[1:]), output=output)
-    if hidden := len(comparison.waits) - len(waits):
-        print(f"-o wide shows {hidden:,} more, which have fewer jobs.")
+def _pad(texts: Sequence[str]) -> list[str]:
+    texts = [printable(text) for text in texts]
+    return [text.ljust(max(map(len, texts))) for text in texts]
 
 
-def _describe_others(effects: Sequence[MetricChange]) -> Iterator[str]:
-    """Yield a line for the metrics without a part in the verdict that are worse, and one for those that are better."""
-    for verdict in (WORSE, BETTER):
-        if changes := [format_brief_change(effect) for effect in effects if effect.verdict == verdict]:
-            yield f"Not judged, but {verdict}: {', '.join(changes)}."
+def _print_styled(parts: Sequence[tuple[str, str]]) -> None:
+    if on_terminal():
+        from rich.console import Console
+        from rich.text import Text
+
+        Console(highlight=False).print(Text.assemble(*parts), soft_wrap=True)
+    else:
+        print("".join(text for text, _ in parts).rstrip())
+
+
+def _print_details(report: TrialReport) -> None:
+    """Print all explanations, metrics and notes."""
+    if report.replay is not None:
+        print(report.replay.describe())
+    for line in detail_lines(report):
+        print(printable(line))
+    print(describe_conditions(report))
+    for comparison in report.comparisons:
+        if len(report.comparisons) > 1:
+            print(f"\n{comparison_heading(report, comparison)}")
+        if comparison.waits:
+            log: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
+            print(f"\n{WAITS_TITLE}:")
+            show(comparison.waits, (Column("OF", lambda wait: wait.metric), *log, *EFFECTS[1:]), output="wide")
+        heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
+        for title, effects in (
+            (heading, comparison.judged),
+            ("\nother metrics, not part of the verdict:", comparison.others),
+        ):
+            if effects:
+                print(title)
+                show(effects, EFFECTS, output="wide")
+    print()
+    for note in reader_notes(report):
+        print(note)

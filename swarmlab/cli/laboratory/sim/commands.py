@@ -47,22 +47,23 @@ def run(options: argparse.Namespace) -> int:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
         if directory is not None:
             save(results[0], directory, log)
+    explanations = end_state.explanations
     if wants_page(options):
         from swarmlab.laboratory.reports.run_scenes import scenario_scene
 
-        return show_page(scenario_scene(results), options)
-    explanations = end_state.explanations
-    if summaries:
+        show_page(scenario_scene(results), options)
+    elif summaries:
         _show_summary(summaries[0], explanations, time.monotonic() - start, options.output)
     else:
         _show(results[0], end_state.count_tasks() if options.placement else None, explanations, options.output)
     if export is not None:
         export.print_link()
     if summaries:
-        for note in summaries[0].notes:
-            print_line(f"Note: {note}", error=True)
+        # The other strategies run only for a page or for Grafana, which must not change the exit code.
         others = [f"{one.strategy}: {failure}" for one in summaries[1:] for failure in one.failures]
-        return report_failures([*summaries[0].failures, *others])
+        for note in (*summaries[0].notes, *others):
+            print_line(f"Note: {note}", error=True)
+        return report_failures(summaries[0].failures)
     shown = set(results[0].held_back.to_notes()) if options.output in ("table", "wide") else ()
     for note in (note for note in results[0].notes if note not in shown):
         print_line(f"Note: {note}", error=True)
@@ -266,7 +267,7 @@ def _show(
     # Without the time series, which are for plots; --output writes them.
     document = {
         "run": outcome.run,
-        "metrics": metrics,
+        "metrics": {**metrics, **dict.fromkeys(outcome.failed_estimates)},
         **({"recorded": recorded} if recorded else {}),
         "log_sha256": outcome.log_sha256,
         "notes": outcome.notes,

@@ -327,7 +327,12 @@ class ManagerMeter:
             # A simulation has its own samples, and a further call could change the state of a plugin.
             own = self._scheduler.current_view(self._view, now).measure() if self._host.real_time else {}
             arm = loads.arm_sample(
-                self._view, usage.node_shares, waiting=sum(pending.values()), moves=self._moves, own=own
+                self._view,
+                usage.node_shares,
+                waiting=sum(pending.values()),
+                moves=self._moves,
+                own=own,
+                aims=self._host.list_aims(),
             )
             labels = live_arm_labels(self._host.strategy.name, "live", self._view.cluster())
             lazy = {**loads.lazy_gauges(self._view, names), **usage.to_gauges(), **arm.to_metrics(labels, 0)}

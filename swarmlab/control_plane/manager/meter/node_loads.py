@@ -1,7 +1,7 @@
 """Load of the nodes of a cluster, from the scheduler's columns: as gauges, and as the sample of an arm."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from heapq import nlargest, nsmallest
 from typing import Any
 from zlib import crc32
@@ -21,6 +21,10 @@ ARM_NODES, ARM_SERVICES = 200, 12
 #: Pairs of service and node in that sample, for each node and for each service. This keeps the number of series linear.
 PAIRS_PER_NODE, PAIRS_PER_SERVICE = 2, 4
 _DOWN = (api.NodeState.DOWN, api.NodeState.DISCONNECTED)
+
+
+#: {general aim: the measure that stands for it on a dashboard}
+_GENERAL_AIMS = {"spread": "imbalance_tasks:lower", "pack": "packing:higher"}
 
 
 class NodeLoads:
@@ -121,10 +125,11 @@ class NodeLoads:
         waiting: int,
         moves: int,
         own: Mapping[str, float] | None = None,
+        aims: Iterable[str] = (),
     ) -> ArmSample:
         """Return the placement as an arm of a comparison.
 
-        `waiting` tasks have no node; `moves` were made so far; `own` are further measures.
+        `waiting` tasks have no node; `moves` were made so far; `own` are further measures; `aims` are from its host.
         """
         tasks = self.tasks[self.ready]
         total, free = (np.array(amounts)[:, self.ready] for amounts in zip(*self.resources.values(), strict=True))
@@ -139,8 +144,13 @@ class NodeLoads:
             "waiting": waiting,
             "moves": moves,
         }
+        objectives = dict(_GENERAL_AIMS.get(aim, aim).partition(":")[::2] for aim in aims)
+        for name in self.resources:
+            if f"imbalance_{name}" in objectives:
+                measures[f"imbalance_{name}"] = self.imbalances()[name]
         names = self._shown_nodes(view)
         return ArmSample(
+            objectives={name: better for name, better in objectives.items() if name in measures},
             measures={name: float(value) for name, value in measures.items()},
             nodes={name: int(self.tasks[place]) for place, name in names.items()},
             services=self._service_tasks(view, {int(self._node_rows.rows[at]): name for at, name in names.items()}),

@@ -50,7 +50,7 @@ def is_pool_run(run: Run, trace: Trace, host: Host) -> bool:
         len(trace.machines) == len(hooks.queues) == 1
         and len(trace.jobs) == len(trace)
         and len(np.unique(trace.job[trace.job >= 0])) == len(trace)
-        and not (trace.events or run.regret or run.measures or (trace.lifetime == ENDLESS).any())
+        and not (trace.events or run.regret or host.measuring_hosts or (trace.lifetime == ENDLESS).any())
         and not needs_gate(trace.jobs)
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [trace.machines[0].resources, *(kind.resources for kind in trace.kinds)]))

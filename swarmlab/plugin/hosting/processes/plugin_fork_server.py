@@ -109,6 +109,8 @@ def _serve(request: ForkRequest, connection: int) -> None:
     try:
         os.setsid()
         os.chdir(request.directory)
+        if request.checkout is not None:
+            request.checkout.enter()
         limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if "numpy.random" in sys.modules:  # Else its import seeds it.

@@ -60,6 +60,7 @@ from swarmlab.plugin.hosting.loading import (
 from swarmlab.plugin.hosting.muting import call_muted
 from swarmlab.plugin.hosting.plain_form import has_plain_form
 from swarmlab.plugin.hosting.plugin_options import PluginOptions
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
@@ -571,7 +572,9 @@ class RemotePlacer(_PlacerMembers):  # type: ignore[misc]
 
 
 def main() -> None:
-    """Serve the manager that started this process."""
+    """Serve the manager that started this process. An argument is a `Checkout` as JSON."""
+    if sys.argv[1:]:
+        msgspec.json.decode(sys.argv[1], type=Checkout).enter()
     limit_memory()
     PluginServer(connect_owner()).run()
 

@@ -17,6 +17,7 @@ from swarmlab import api
 from swarmlab.plugin import API, CallCancelled, ClusterView, Move, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.muting import IS_MUTED
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer
 from swarmlab.plugin.hosting.queues.pool import PoolLoop
 from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
@@ -161,6 +162,7 @@ class ForkRequest(api.Value, frozen=True, kw_only=True, tag="fork"):
     memory: int
     #: Files that it may read, if it is confined.
     files: tuple[str, ...] | None = None
+    checkout: Checkout | None = None
 
 
 class WaitRequest(api.Value, frozen=True, kw_only=True, tag="wait"):

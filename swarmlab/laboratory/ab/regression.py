@@ -1,0 +1,66 @@
+"""The rules of a regression test, in which the candidate is a later version of the baseline's code.
+
+The baseline's commit supplies the objective and the custom metrics. Where it cannot, no gain counts.
+"""
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from swarmlab.laboratory.ab.caveats import RunPairs
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
+from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.experiment.runs import Arm
+
+#: Value of `Comparison.basis`: the results have changed, and the baseline has nothing by which to judge that.
+UNJUDGED = "unjudged change"
+#: Metrics that an arm's own cost function or affinity terms define.
+_OF_OWN_RULES = ("goal_cost", "broken_affinity")
+_ACCEPT = "--accept-metrics (in CI, the label swarmlab-accept-metrics)"
+
+
+def is_later_version(baseline: Arm, candidate: Arm) -> bool:
+    """Return whether the arms have the same strategies, plugins and queue, and the baseline those of a commit."""
+    parts = {(arm.strategy, arm.rebalance, arm.plugins, arm.queue) for arm in (baseline, candidate)}
+    return baseline.ref not in ("", candidate.ref) and len(parts) == 1
+
+
+def list_changed_metrics(runs: RunPairs, stateful: Collection[str]) -> list[str]:
+    """Return the custom metrics that the two versions compute differently, and "the objective" if that differs."""
+    names = {name for pair in runs for run in pair if run.reasons for name in run.reasons.unequal_measures}
+    names.update(name for old, new in runs for name in new.directions if name not in old.directions)
+    old, new = (run.aims for run in runs[0])
+    has_new_aim = old and new and (old.plugins, [*old.strategies.values()]) != (new.plugins, [*new.strategies.values()])
+    return [*(["the objective"] if has_new_aim else []), *sorted(names.difference(stateful))]
+
+
+def judge_version(
+    comparison: Comparison, runs: RunPairs, stateful: Collection[str], *, has_own_plugins: bool, is_accepted: bool
+) -> Comparison:
+    """Return the comparison with its warnings, and inconclusive if the baseline cannot confirm its gains."""
+    warnings, reason, aim = [], "", comparison.aim
+    if changed := join_texts(list_changed_metrics(runs, stateful)):
+        how = (
+            "Its definition is accepted."
+            if is_accepted
+            else f"The baseline's definition counts, unless you add {_ACCEPT}."
+        )
+        warnings.append(f"The new version changes {changed}. {how}")
+    gains = [effect.metric for effect in comparison.judged if effect.verdict == BETTER]
+    if has_own_plugins and aim is not None and aim.source == "assumed" and not comparison.identical:
+        warnings.append(
+            'The decisions have changed, and no objective says what the plugin is for. Declare one: aim = "spread", '
+            'aim = "pack", or a custom metric with swarmlab_measure.'
+        )
+        reason = "its results have changed, and it has no objective" if gains else ""
+    reported = {*stateful, *_OF_OWN_RULES, *(runs[0][1].reasons.plugin_metrics if runs[0][1].reasons else ())}
+    if not is_accepted and (names := join_texts([name for name in gains if name in reported])):
+        reason = f"it reports its gain in {names} itself"
+        warnings.append(
+            f"The baseline's code cannot compute {names} for the new version. Accept the gain with {_ACCEPT}."
+        )
+    comparison = replace(comparison, warnings=(*warnings, *comparison.warnings))
+    if not reason or comparison.verdict == WORSE:
+        return comparison
+    return replace(comparison.without_gains(), verdict=INCONCLUSIVE, reason=reason, basis=UNJUDGED)

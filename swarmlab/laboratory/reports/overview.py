@@ -1,0 +1,293 @@
+"""What every report begins with: a headline, one table with all arms, and at most three notes.
+
+The terminal, Markdown, HTML and Grafana render this one model. All else is detail.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from swarmlab.api.quantities import count_of
+from swarmlab.laboratory.ab.aims import GENERAL_AIMS, RunMeasures, find_levels
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.intervals import needs_normality
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
+from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.reports.report_text import (
+    format_change,
+    format_difference,
+    format_gate_figure,
+    format_number,
+    format_recorded,
+    largest_groups,
+    list_failures,
+    reader_notes,
+)
+
+T = TypeVar("T")
+
+MOST_NOTES = 3
+#: Fields of `MetricChange` that have the unit of the metric.
+_AMOUNTS = ("baseline", "candidate", "difference", "low", "high")
+#: Most accounts, and most users, whose waits have a row.
+_MOST_GROUPS = 3
+#: {verdict of a gate: its word}
+_GATE_WORDS = {"kept": "passed"}
+
+
+class ResultCell(NamedTuple):
+    """The mean of an arm. For a candidate, also the change from the baseline with its confidence interval."""
+
+    value: str
+    change: str = ""
+    #: Empty if the metric has no part in the verdict on this candidate.
+    verdict: str = ""
+    #: The interval alone, for a narrow table; empty if `change` is as short.
+    interval: str = ""
+
+
+class ResultRow(NamedTuple):
+    """A metric or a threshold, with a cell for each arm."""
+
+    title: str
+    cells: Sequence[ResultCell]
+
+
+class ReportOverview(NamedTuple):
+    """The baseline is the first of `arms`. `caption` says what was run."""
+
+    headline: Sequence[str]
+    arms: Sequence[str]
+    rows: Sequence[ResultRow]
+    caption: str
+    #: Likely bugs come first.
+    notes: Sequence[str]
+    #: Number of further notes, which the details have.
+    more_notes: int
+
+
+def to_overview(report: TrialReport) -> ReportOverview:
+    """Return the overview of a result of `TrialReport.for_readers`."""
+    plan, notes = report.plan, list_notes(report)
+    cluster = plan.arms[0].cluster or plan.setting.cluster
+    caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
+    return _create(report, _write_headline(report), [*_list_rows(report)], caption, notes)
+
+
+def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
+    """Return the overview of several workloads. The rows of one metric stand together."""
+    pairs = list(zip(sweep.workloads, sweep.reports, strict=True))
+    metrics = _choose_metrics([comparison for report in sweep.reports for comparison in report.comparisons])
+    rows = [(name, row) for name, report in pairs for row in _list_rows(report, metrics)]
+    titles = list(dict.fromkeys(row.title for _, row in rows))
+    rows.sort(key=lambda pair: titles.index(pair[1].title))
+    own = {name: list_notes(report) for name, report in pairs}
+    ranked = sorted(
+        (place, note if all(note in each for each in own.values()) else f"On {name}: {note}")
+        for name, notes in own.items()
+        for place, note in enumerate(notes)
+    )
+    return _create(
+        sweep.reports[0],
+        [f"On {name}: {' '.join(_write_headline(report))}" for name, report in pairs],
+        [row._replace(title=f"{row.title}, {name}") for name, row in rows],
+        "; ".join(dict.fromkeys(map(_describe_sample, sweep.reports))),
+        list(dict.fromkeys(note for _, note in ranked)),
+    )
+
+
+def _create(
+    report: TrialReport, headline: Sequence[str], rows: Sequence[ResultRow], caption: str, notes: Sequence[str]
+) -> ReportOverview:
+    arms = [report.plan.arms[0].name, *(comparison.candidate for comparison in report.comparisons)]
+    return ReportOverview(headline, arms, rows, caption, notes[:MOST_NOTES], len(notes[MOST_NOTES:]))
+
+
+def _describe_sample(report: TrialReport) -> str:
+    plan = report.plan
+    text = count_of(report.seeds, "window" if plan.window else "seed")
+    if not plan.has_intervals:
+        return text
+    is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1))
+    return f"{text}, {'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} % confidence intervals"
+
+
+def _write_headline(report: TrialReport) -> list[str]:
+    """Return the verdict on one candidate. Of several, name the best for each objective."""
+    comparisons = report.comparisons
+    if len(comparisons) == 1:
+        return summary_lines(comparisons[0])[:1]
+    by_objective: dict[str, list[Comparison]] = {}
+    for one in comparisons:
+        if one.aim is not None:
+            for name in one.aim.names:
+                by_objective.setdefault(name, []).append(one)
+    lines = [_name_best(name, rivals, report.plan.arms[0].name) for name, rivals in by_objective.items()]
+    if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
+        lines.append(f"Worse than {report.plan.arms[0].name}: {join_texts(losers)}.")
+    gated = (SAME, "Passed the thresholds"), (WORSE, "Failed"), (INCONCLUSIVE, "Inconclusive")
+    for verdict, words in gated:
+        if names := [one.candidate for one in comparisons if one.aim is None and one.verdict == verdict]:
+            lines.append(f"{words}: {join_texts(names)}.")
+    return lines
+
+
+def _name_best(objective: str, rivals: Sequence[Comparison], baseline: str) -> str:
+    """Return the candidate with the best mean among those with this objective that beat the baseline."""
+    gains = [
+        (one, effect)
+        for one in rivals
+        if one.verdict == BETTER
+        for effect in one.judged
+        if effect.verdict == BETTER and _shows(effect, objective)
+    ]
+    words = GENERAL_AIMS[objective].words if objective in GENERAL_AIMS else objective.partition(":")[0]
+    if not gains:
+        return f"For {words}, no candidate is shown to beat {baseline}."
+    metrics = [effect.metric for _, effect in gains]
+    common = max(metrics, key=metrics.count)
+    best, effect = max((pair for pair in gains if pair[1].metric == common), key=lambda pair: pair[1].gain)
+    ties = [
+        one.candidate for one, other in gains if other.metric == common and effect.gain - other.gain <= effect.floor
+    ]
+    names = join_texts([best.candidate, *(name for name in ties if name != best.candidate)])
+    return f"Best for {words}: {names} ({describe_change(effect)})."
+
+
+def _shows(effect: MetricChange, objective: str) -> bool:
+    return any(
+        find_levels(
+            objective if ":" in objective or objective in GENERAL_AIMS else f"{objective}:lower",
+            RunMeasures([effect.metric], {}, {}),
+        )
+    )
+
+
+def _choose_metrics(comparisons: Sequence[Comparison]) -> list[str]:
+    """Return the metrics of the objectives, then the guardrail metrics that differ, and the moves."""
+    effects = [effect for one in comparisons for effect in one.effects]
+    gated = {figure.effect.metric for one in comparisons for figure in one.gate_figures}
+    judged = [effect for one in comparisons for effect in one.judged if not one.gates or effect.metric in one.undone]
+    named = {name for one in comparisons if one.aim and one.aim.source == "named" for name in one.aim.names}
+    objectives = [
+        one
+        for one in judged
+        if one.role == "aim" and (one.baseline or one.candidate or one.is_own or one.metric in named)
+    ]
+    objectives.sort(key=lambda effect: not effect.is_own)
+    guardrails = [effect for effect in judged if effect.verdict != SAME]
+    others = [one for one in effects if one.is_own or (one.metric == "moves" and (one.baseline or one.candidate))]
+    return [*dict.fromkeys(one.metric for one in (*objectives, *guardrails, *others) if one.metric not in gated)]
+
+
+def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Iterator[ResultRow]:
+    comparisons = report.comparisons
+    figures = [{each.gate.text: each for each in one.gate_figures} for one in comparisons]
+    for text, first in _merge(figures).items():
+        cells = [
+            ResultCell(
+                _format_value(one.effect, one.effect.candidate),
+                format_gate_figure(one),
+                _GATE_WORDS.get(one.verdict, one.verdict),
+            )
+            if (one := own.get(text))
+            else ResultCell("")
+            for own in figures
+        ]
+        yield ResultRow(text, [ResultCell(_format_value(first.effect, first.effect.baseline)), *cells])
+    effects = [{each.metric: each for each in one.effects} for one in comparisons]
+    known, waits = (
+        _merge(effects),
+        [{each.metric: each for each in largest_groups(one, _MOST_GROUPS)} for one in comparisons],
+    )
+    for name in _choose_metrics(comparisons) if metrics is None else metrics:
+        if name in known and not (name == "wait_seconds_mean" and any(waits)):
+            cells = [
+                _to_cell(own.get(name), decides=not one.gates or name in one.undone)
+                for one, own in zip(comparisons, effects, strict=True)
+            ]
+            title = describe_metric(name, is_own=known[name].is_own)
+            yield ResultRow(title, [ResultCell(_format_value(known[name], known[name].baseline)), *cells])
+    for name, wait in _merge(waits).items():
+        cells = [
+            ResultCell(f"{format_number(each.candidate)} s", format_change(each), each.verdict)
+            if (each := own.get(name))
+            else ResultCell("")
+            for own in waits
+        ]
+        log = f" (log: {recorded} s)" if (recorded := format_recorded(report, wait)) else ""
+        yield ResultRow(f"mean wait of {name}{log}", [ResultCell(f"{format_number(wait.baseline)} s"), *cells])
+
+
+def _merge(tables: Iterable[Mapping[str, T]]) -> dict[str, T]:
+    return {name: value for table in tables for name, value in table.items()}
+
+
+def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
+    if effect is None:
+        return ResultCell("")
+    factor = metric_info(effect.metric, is_own=effect.is_own).factor
+    scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
+    verdict = effect.verdict if effect.counts and decides else ""
+    change = format_change(shown := replace(effect, **scaled))
+    return ResultCell(_format_value(effect, effect.candidate), change, verdict, _format_range(shown))
+
+
+def _format_range(effect: MetricChange) -> str:
+    """Return the confidence interval of the change, such as `-86..-63%`; empty if it has none."""
+    if effect.rare_seeds:
+        return format_change(replace(effect, rare_seeds=0))
+    if effect.low is None or effect.high is None or effect.low == effect.high:
+        return ""
+    if effect.change_low is None or effect.change_high is None:
+        return f"{format_difference(effect.low)}..{format_difference(effect.high)}"
+    ends = (f"{100 * end:+.{0 if abs(end) >= 0.1 else 1}f}" for end in (effect.change_low, effect.change_high))
+    return f"{'..'.join(ends)}%"
+
+
+def _format_value(effect: MetricChange, value: float) -> str:
+    info = metric_info(effect.metric, is_own=effect.is_own)
+    return f"{format_number(info.factor * value)}{info.unit}"
+
+
+def list_notes(report: TrialReport) -> list[str]:
+    """Return what a reader should know beside the headline, the most urgent first."""
+    comparisons, is_single = report.comparisons, len(report.comparisons) == 1
+
+    def of_each(texts: Callable[[Comparison], Iterable[str]]) -> list[str]:
+        names: dict[str, list[str]] = {}
+        for one in comparisons:
+            for text in filter(None, texts(one)):
+                names.setdefault(text, []).append(one.candidate)
+        return [text if len(own) == len(comparisons) else f"{join_texts(own)}: {text}" for text, own in names.items()]
+
+    notes = [
+        *(f"Failed: {line}" for line in list_failures(report)[:1]),
+        *(["The comparison was interrupted: these are partial results."] if report.interrupted else []),
+        *(f"{note}." for note in report.plugin_notes[:1]),
+        *of_each(lambda one: one.warnings),
+        *of_each(lambda one: [one.possible_loss]),
+        *(f"{note}." for note in report.plugin_notes[1:]),
+        *([report.replay.describe()] if report.replay else []),
+        *of_each(
+            lambda one: [f"Caveat: {'; '.join(own)}."] if (own := one.losses if is_single else one.caveats) else []
+        ),
+        *filter(None, (one.standstill for one in comparisons)),
+        *reader_notes(report, is_short=True),
+        *of_each(_explain_verdict),
+    ]
+    return list(dict.fromkeys(notes))
+
+
+def _explain_verdict(comparison: Comparison) -> Iterator[str]:
+    """Yield the causes of a loss, and how to name another objective than the assumed one."""
+    if comparison.verdict == WORSE:
+        yield from (comparison.overload_cause, comparison.wait_cause, comparison.first_difference)
+    aim = comparison.aim
+    if aim is not None and (aim.unusable or (aim.source == "assumed" and not comparison.warnings)):
+        is_content = comparison.verdict == BETTER
+        yield comparison.aim_summary.removesuffix(comparison.suggestion if is_content else "").rstrip()

@@ -1,0 +1,130 @@
+"""With `--baseline-ref`, the commit supplies the objective, the custom metrics and all of the baseline's code."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSITORIES
+from laboratory.experiment.test_github_action import ACTION, read_inputs
+
+SMALL = ("--workload=services:count=2,replicas=2,cpu=1", "--cluster=4x4cpu/8GiB")
+#: It counts the calls of a hook that decides, so no copy of it can.
+COUNTER = (
+    HEAD
+    + """
+CALLS = []
+@hookimpl
+def swarmlab_score(node):
+    CALLS.append(1)
+    return node.free_cpus
+@hookimpl
+def swarmlab_measure(cluster):
+    return {"calls": (len(CALLS), "lower")}
+"""
+)
+
+
+@pytest.fixture
+def pull_request(tmp_path, monkeypatch):
+    """Commit the files, and then replace a text in them."""
+    for name in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (tmp_path / "repo/lib").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "repo")
+
+    def open_request(files, old, new):
+        assert any(old in text for text in files.values())
+        if any(name.startswith("lib/") for name in files):
+            monkeypatch.setenv("PYTHONPATH", str(tmp_path / "repo/lib"))
+        for name, text in files.items():
+            Path(name).write_text(text)
+        for words in ("init -q", "add .", "commit -qm one"):
+            subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split()], check=True)
+        for name, text in files.items():
+            Path(name).write_text(text.replace(old, new))
+
+    return open_request
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("change", [*REGRESSIONS, *REFACTORINGS], ids=lambda change: change[0])
+def test_the_template_fails_regressions_and_passes_refactorings(pull_request, tmp_path, change):
+    files, workload = REPOSITORIES[change[0]]
+    pull_request(files, *change[1:])
+    inputs = read_inputs("github-plugin.yml") | {"AB_BASELINE_REF": "HEAD", "AB_COMMENT": "false"}
+    inputs |= {"AB_WORKLOAD": workload, "AB_CLUSTER": ""} if workload else {}
+    inputs |= {"RUNNER_TEMP": str(tmp_path), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    done = subprocess.run(
+        [sys.executable, ACTION / "compare.py"], env=os.environ | inputs, capture_output=True, text=True
+    )
+    print(change, done.stdout, sep="\n")
+    assert done.returncode in ((1, 3) if change in REGRESSIONS else (0,)), done.stderr
+    assert change in REFACTORINGS or "verdict: better" not in done.stdout
+
+
+def judge(*flags, plugin="./mine.py"):
+    result = run_command(
+        ["ab", "-q", "--jobs=1", "--seeds=2", f"--plugin={plugin}", "--baseline-ref=HEAD", "-ojson", *flags]
+    )
+    assert result.out, result.err
+    [comparison] = json.loads(result.out)["comparisons"]
+    return comparison["verdict"], " ".join(comparison.get("warnings", ()))
+
+
+@pytest.mark.parametrize("change", [('"b": 3', '"b": 0.3'), ("return PRICES", "return -PRICES"), ("-price", "price")])
+def test_the_baseline_has_its_own_file_modules_and_data(pull_request, change):
+    pull_request(REPOSITORIES["price"][0], *change)
+    verdict, warnings = judge("--workload=load.yml", plugin=Path("mine.py").absolute())
+    assert (verdict, "changes bill" in warnings) == ("worse", change[0] != "-price")
+
+
+def test_a_changed_metric_can_be_accepted(pull_request):
+    pull_request(REPOSITORIES["price"][0], '"a": 1', '"a": 5')
+    assert judge("--workload=load.yml", "--accept-metrics") == (
+        "better",
+        "The new version changes bill. Its definition is accepted.",
+    )
+
+
+def test_the_baseline_reads_an_ignored_file(pull_request):
+    pull_request({**REPOSITORIES["price"][0], ".gitignore": "prices.json"}, "-price", "price")
+    assert judge("--workload=load.yml") == ("worse", "")
+
+
+def test_an_absolute_entry_of_the_module_path_leads_to_the_commit(pull_request, monkeypatch):
+    files = REPOSITORIES["price"][0]
+    insert = f"import sys; sys.path.insert(0, {str(Path('lib').absolute())!r})\n"
+    pull_request({**files, "mine.py": insert + files["mine.py"]}, "return PRICES", "return -PRICES")
+    monkeypatch.delenv("PYTHONPATH")
+    assert judge("--workload=load.yml")[0] == "worse"
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("flags", "verdict"), [((), "worse"), (("--accept-metrics",), "better")])
+def test_the_objective_is_that_of_the_commit(pull_request, flags, verdict):
+    pull_request(REPOSITORIES["pack"][0], *REGRESSIONS[6][1:])
+    found, warnings = judge(*SMALL, *flags)
+    assert (found, "changes the objective" in warnings) == (verdict, True)
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("before", "after", "verdict", "asks"),
+    [("-", "+", "inconclusive", True), ("+", "-", "worse", True), ("-", "1 - ", "same", False)],
+)
+def test_a_plugin_without_an_objective_is_never_better(pull_request, before, after, verdict, asks):
+    code = HEAD + f"@hookimpl\ndef swarmlab_score(node):\n    return {before}node.free_cpus"
+    pull_request({"mine.py": code}, before, after)
+    found, warnings = judge(*SMALL)
+    assert (found, "Declare one" in warnings) == (verdict, asks)
+
+
+@pytest.mark.parametrize(("flags", "verdict"), [((), "inconclusive"), (("--accept-metrics",), "better")])
+def test_a_gain_that_only_the_new_version_can_compute_must_be_accepted(pull_request, flags, verdict):
+    pull_request({"mine.py": COUNTER.replace("append(1)", "extend([1, 1])")}, "[1, 1]", "[1]")
+    assert judge(*SMALL, *flags)[0] == verdict

@@ -1,0 +1,95 @@
+"""A report begins with a headline, one table and at most three notes."""
+
+import pytest
+from laboratory.synthetic_runs import a_plan
+from msgspec.structs import replace
+
+from swarmlab.cli.laboratory.ab import tables
+from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
+from swarmlab.laboratory.ab.gates import parse_gate
+from swarmlab.laboratory.ab.summary import describe_possible_loss
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.runs import ArmAims
+from swarmlab.laboratory.reports.overview import to_overview
+
+pytestmark = pytest.mark.quick
+
+BASE = {
+    "pending_seconds_p99": 2,
+    "unplaced": 0,
+    "moves": 0,
+    "packing": 0.5,
+    "imbalance_cpu": 0.4,
+    "imbalance_memory": 0,
+}
+
+
+def judge(name, aim="spread", gates=(), noise=0.02, **values):
+    pairs = [
+        (BASE, BASE | {key: value * (1 + noise * (-1) ** seed) for key, value in values.items()}) for seed in range(12)
+    ]
+    rules, aims = ComparisonRules(gates=tuple(map(parse_gate, gates))), (ArmAims(), ArmAims(strategies={name: aim}))
+    return compare_arms(name, pairs, seen=[12], planned=12, rules=rules, aims=aims)
+
+
+def a_report(*comparisons, **fields):
+    return TrialReport(plan=a_plan(), verdict="worse", comparisons=comparisons, seeds=12, **fields)
+
+
+@pytest.fixture
+def report():
+    return a_report(
+        judge("fair", imbalance_cpu=0.3),
+        judge("even", imbalance_cpu=0.1, moves=3),
+        judge("twin", imbalance_cpu=0.1),
+        judge("slow", imbalance_cpu=0.01, pending_seconds_p99=9),
+        judge("idle", "pack"),
+    )
+
+
+def test_the_headline_names_the_best_for_each_objective(report):
+    assert to_overview(report).headline == [
+        "Best for load balance: even and twin (CPU imbalance is 10 % instead of 40 %).",
+        "For dense packing, no candidate is shown to beat old.",
+        "Worse than old: slow.",
+    ]
+
+
+def test_the_table_has_the_objectives_then_the_guardrails_that_differ_and_the_moves(report):
+    rows = {row.title: row.cells for row in to_overview(report).rows}
+    assert [*rows] == ["CPU imbalance", "packing density", "p99 pending time", "move count"]
+    assert [cell.value for cell in rows["CPU imbalance"]] == ["40 %", "30 %", "10 %", "10 %", "1 %", "40 %"]
+    assert [cell.verdict for cell in rows["CPU imbalance"]] == ["", *["better"] * 4, ""]
+    assert [rows["CPU imbalance"][at].interval for at in (1, 5)] == ["-26..-24%", ""]
+
+
+def test_thresholds_replace_the_objective():
+    gates = ["packing >= +5%"]
+    overview = to_overview(
+        a_report(judge("a", gates=gates, packing=0.9, moves=1), judge("b", gates=gates, packing=0.1))
+    )
+    assert overview.headline == ["Passed the thresholds: a.", "Failed: b."]
+    rows = [(row.title, *(cell.verdict for cell in row.cells[1:])) for row in overview.rows]
+    assert rows == [(*gates, "passed", "failed"), ("move count", "", "")]
+
+
+def test_likely_bugs_are_the_first_of_three_notes():
+    comparisons = replace(judge("a"), warnings=("Changed.",)), judge("b")
+    overview = to_overview(a_report(*comparisons, notes=("One", "Two", "Bug"), plugin_notes=("Bug",)))
+    assert (overview.notes, overview.more_notes) == (["Bug.", "a: Changed.", "One."], 1)
+
+
+def test_an_inconclusive_test_names_the_largest_possible_loss():
+    comparison = judge("a", noise=0.3, imbalance_cpu=0.42, pending_seconds_p99=2)
+    [high] = (effect.change_high for effect in comparison.effects if effect.metric == "imbalance_cpu")
+    assert describe_possible_loss(comparison).endswith(f": CPU imbalance may be worse by {100 * high:.3g} %.")
+    assert not describe_possible_loss(judge("a", imbalance_cpu=0.9))
+
+
+@pytest.mark.parametrize(("width", "blocks"), [(160, 1), (100, 2)])
+def test_arms_that_do_not_fit_a_terminal_continue_below(report, monkeypatch, capsys, width, blocks):
+    monkeypatch.setattr(tables, "on_terminal", lambda: True)
+    monkeypatch.setenv("COLUMNS", str(width))
+    tables._print_overview(to_overview(report), has_details=False)
+    text = capsys.readouterr().out
+    assert (text.count("METRIC"), text.count("✓"), max(map(len, text.splitlines())) <= width) == (blocks, 5, True)
