@@ -29,6 +29,7 @@ _WATCHED = (
     (
         *("queued_seconds_max", "wait_seconds_max", "completion_seconds_p99", "pending_seconds_p99"),
         *("queued_seconds_mean", "completion_seconds_mean", "slowdown_mean", "slowdown_user_max", "makespan_seconds"),
+        "pending_seconds_p90",  # One task that always waits hides the others from the 99th percentile.
     ),
     ("unmet", "restarts"),
     ("preemptions",),

@@ -117,7 +117,7 @@ def write_commands(
         own: The strategies and plugins that are objects of the caller.
     """
     if arm.ref:
-        why = f"{arm.label} has other code; a comparison in a checkout of {arm.ref} names its command."
+        why = f"To run {arm.label}, use the code of {arm.ref}."
         return [ClusterCommands(arm=arm.label, cluster=cluster, needs=(why,)) for cluster in origin.clusters]
     try:
         live = _to_live_arm(arm, setting, origin, own)

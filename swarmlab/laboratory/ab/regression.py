@@ -36,7 +36,7 @@ def list_changed_metrics(runs: RunPairs, stateful: Collection[str]) -> list[str]
 
 
 def judge_version(
-    comparison: Comparison, runs: RunPairs, stateful: Collection[str], *, has_own_plugins: bool, is_accepted: bool
+    comparison: Comparison, runs: RunPairs, stateful: Collection[str], *, needs_objective: bool, is_accepted: bool
 ) -> Comparison:
     """Return the comparison with its warnings, and inconclusive if the baseline cannot confirm its gains."""
     warnings, reason, aim = [], "", comparison.aim
@@ -44,22 +44,27 @@ def judge_version(
         how = (
             "Its definition is accepted."
             if is_accepted
-            else f"The baseline's definition counts, unless you add {_ACCEPT}."
+            else f"The old definition counts. If the change is intended, add {_ACCEPT}."
         )
         warnings.append(f"The new version changes {changed}. {how}")
     gains = [effect.metric for effect in comparison.judged if effect.verdict == BETTER]
-    if has_own_plugins and aim is not None and aim.source == "assumed" and not comparison.identical:
+    # Such a note says, for example, that a label has never existed.
+    has_new_note = not comparison.identical and all(
+        old.reasons and new.reasons and len(new.reasons.plugin_notes) > len(old.reasons.plugin_notes)
+        for old, new in runs
+    )
+    is_assumed = aim is not None and aim.source == "assumed" and not any(runs[0][0].directions.values())
+    if needs_objective and is_assumed and not comparison.identical:
         warnings.append(
             'The decisions have changed, and no objective says what the plugin is for. Declare one: aim = "spread", '
             'aim = "pack", or a custom metric with swarmlab_measure.'
         )
-        reason = "its results have changed, and it has no objective" if gains else ""
+        reason = "its results have changed, and it has no objective" if gains or has_new_note else ""
     reported = {*stateful, *_OF_OWN_RULES, *(runs[0][1].reasons.plugin_metrics if runs[0][1].reasons else ())}
-    if not is_accepted and (names := join_texts([name for name in gains if name in reported])):
-        reason = f"it reports its gain in {names} itself"
-        warnings.append(
-            f"The baseline's code cannot compute {names} for the new version. Accept the gain with {_ACCEPT}."
-        )
+    doubted = [effect.metric for effect in comparison.judged] if has_new_note else gains
+    if not is_accepted and (names := join_texts([name for name in doubted if name in reported])):
+        reason = f"it computes {names} for itself"
+        warnings.append(f"The baseline's code cannot compute {names} for the new version. To trust it, add {_ACCEPT}.")
     comparison = replace(comparison, warnings=(*warnings, *comparison.warnings))
     if not reason or comparison.verdict == WORSE:
         return comparison

@@ -14,6 +14,7 @@ from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
+from swarmlab.laboratory.ab.missing_values import describe_stateful, find_stateful, judge_missing_values
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
@@ -251,14 +252,7 @@ class Trial:
     def _run_seeds(self, seeds: range, backend: Backend[RunResult]) -> Iterator[tuple[RunJob, RunResult | FailedRun]]:
         """Execute the missing runs. Repeat all if a measuring copy has disagreed with its original."""
         yield from self._runs.run(seeds, backend)
-        owners = self.plan.measure_owners
-        found = {
-            name
-            for arm in self._arms
-            for run in self.outcomes(arm).values()
-            for name, plugin in (run.reasons.unequal_measures.items() if run.reasons else ())
-            if owners.get(plugin) == arm
-        }
+        found = find_stateful({arm: self.outcomes(arm) for arm in self._arms}, self.plan.measure_owners)
         if not found.issubset(self._stateful):
             self._stateful, self._differences = (
                 tuple(sorted(found.union(self._stateful))),
@@ -334,7 +328,7 @@ class Trial:
                 return  # It may lack a metric because of its undone work; `compare_arms` decides.
             for name in self.plan.rules.named_metrics:
                 if name in self._stateful and name not in result.metrics:
-                    raise api.InvalidSpec(_describe_stateful(name, self._arms[arm]))
+                    raise api.InvalidSpec(describe_stateful(name, self._arms[arm]))
                 find_metric(name, result.metrics)
             if result.aims and not self.plan.rules.named_metrics:
                 own = result.reasons.unequal_measures if result.reasons else {}
@@ -444,16 +438,22 @@ class Trial:
         doubts = list(self._describe_doubts(candidate, runs, is_identical=comparison.identical))
         # Tasks without any size fit on one node.
         packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
-        if (comparison.verdict == SAME or packs) and runs and (reasons := runs[0][1].reasons) and reasons.missing_load:
+        needs_load = not is_version and not any(effect.is_own for effect in comparison.judged)
+        if (
+            (packs or (comparison.verdict == SAME and needs_load))
+            and runs
+            and (reasons := runs[0][1].reasons)
+            and reasons.missing_load
+        ):
             doubts.append(f"this says little, since {reasons.missing_load}")
         if replay is not None and replay.objection:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
             comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")
         comparison = replace(comparison, caveats=(*doubts, *losses), losses=losses)
-        comparison = self._without_lacking(comparison, (baseline, candidate), runs)
+        comparison = judge_missing_values(comparison, (baseline, candidate), runs, self._stateful)
         if is_version and runs:
             needs, accepts = self.plan.needs_objective, self.plan.accepts_metrics
-            comparison = judge_version(comparison, runs, self._stateful, has_own_plugins=needs, is_accepted=accepts)
+            comparison = judge_version(comparison, runs, self._stateful, needs_objective=needs, is_accepted=accepts)
         if overruled := self._overrule(candidate.name, comparison):
             comparison = overruled
         elif comparison.basis == UNJUDGED:
@@ -470,29 +470,6 @@ class Trial:
             first_difference=self._differences.describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),
-        )
-
-    def _without_lacking(self, comparison: Comparison, arms: tuple[Arm, Arm], runs: RunPairs) -> Comparison:
-        """Return the comparison with a warning for each custom metric without a value. Without it, none is better."""
-        directions = {name: better for run in chain(*runs) for name, better in run.directions.items()}
-        warnings = {}
-        for pair in runs:
-            for arm, run in zip(arms, pair, strict=True):
-                for name in (name for name in directions if name not in run.metrics and name not in warnings):
-                    if name in self._stateful:
-                        warnings[name] = f"{_describe_stateful(name, arm)}."
-                    elif arm is arms[1] or not arm.ref:  # Otherwise the commit has no such metric yet.
-                        warnings[name] = (
-                            f"{name} is not compared: it has no value for {arm.label} at seed {run.run.seed}."
-                        )
-        comparison = replace(comparison, warnings=tuple(warnings.values()))
-        lacking = [name for name in warnings if directions[name]]
-        if not lacking or self.plan.rules.named_metrics or comparison.identical or comparison.verdict == WORSE:
-            return comparison
-        if not is_later_version(*arms) and comparison.aim is not None and comparison.aim.source == "declared":
-            return comparison
-        return replace(
-            comparison, verdict=INCONCLUSIVE, reason=f"an arm has no value of {', '.join(lacking)}", basis=UNJUDGED
         )
 
     def _describe_doubts(self, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:
@@ -523,7 +500,10 @@ class Trial:
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None
         elif not comparison.identical and (chance := self._chance(candidate)):
+            fails = comparison.verdict == WORSE or comparison.basis == UNJUDGED
             comparison = comparison.without_verdicts(f"{chance}, and may be lucky or unlucky on one trace")
+            if fails and is_later_version(self._arms[baseline], self._arms[candidate]):
+                comparison = replace(comparison, basis=UNJUDGED)
             advice = " --windows N compares on N parts of the trace."
         elif failures and comparison.verdict != WORSE:
             reason = f"it failed at {len(failures)} of {len(failures) + comparison.seeds} seeds"
@@ -536,13 +516,6 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
-
-
-def _describe_stateful(name: str, arm: Arm) -> str:
-    return (
-        f"{name} has no value for {arm.label}, since it reads the state of a hook that decides. "
-        "Collect that state in swarmlab_observe, which is called in all arms"
-    )
 
 
 def _names_a_mover(arm: Arm) -> bool:

@@ -26,16 +26,23 @@ class CustomMetrics:
         hosts = (host for host in (self._own, *self._copies) if host.hooks.measures)
         #: {host: {second of a sample: its values}}
         self._samples: dict[HookCalls, dict[float, Mapping[str, float]]] = {host: {} for host in hosts}
+        self._errors: dict[HookCalls, str] = {}
 
     def sample(self, at: float) -> None:
         """Call the hooks. One that fails on a cluster without tasks, as a share of them does, has no value then."""
         for host, samples in self._samples.items():
+            if host in self._errors:
+                continue
             view = self._cluster.current_view()
             try:
                 samples[at] = host.sample_measures(view)
             except api.PluginError as error:
-                if isinstance(error, LimitExceeded) or view.nodes.tasks[view.nodes.ready].any():
+                has_tasks = view.nodes.tasks[view.nodes.ready].any()
+                if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):
                     raise
+                if has_tasks:  # The copy may lack the state of other hooks. A mean of some samples would be false.
+                    self._errors[host] = str(error)
+                    samples.clear()
                 samples[at] = {}
 
     def add_to(self, result: RunResult) -> RunResult:
@@ -62,6 +69,8 @@ class CustomMetrics:
                 series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
             if len(later) < (count := sum(at >= run.warmup / 1e9 for at in samples)):
                 notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
+        errors = *self._errors.values(), *(note for host in self._copies for note in host.notes)
+        notes += [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
         named = {**hosts, **copied}
         if result.reasons is not None and self._copies:
             unequal = {
@@ -82,6 +91,8 @@ class CustomMetrics:
     def _differs(self, name: str, copy: HookCalls | None) -> bool:
         """Return whether the run's own plugins give another direction or value than the copy, beyond rounding."""
         if copy is None or self._own.measure_names.directions.get(name) != copy.measure_names.directions[name]:
+            return True
+        if copy in self._errors:
             return True
         pairs = zip(self._samples[self._own].values(), self._samples[copy].values(), strict=False)
         return not all(math.isclose(*(each.get(name, math.inf) for each in pair), abs_tol=1e-12) for pair in pairs)

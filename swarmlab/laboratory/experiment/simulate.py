@@ -340,6 +340,7 @@ def simulate_trace(
             rejected_jobs=tuple(rejected),
         )
 
+    finished = None
     with closing(decision_log):
         observers = _observers(watch, scene)
         cluster, player, metrics = create_player(run, prepared, host, decision_log, spans, measure, observers)
@@ -352,9 +353,10 @@ def simulate_trace(
                     player.run_until_jobs_end(run.horizon)
                 if progress is not None and (step == STEPS or not counts_starts):
                     progress(step / STEPS)
-            return metrics.with_estimates(finish(1.0))
+            finished = finish(1.0)
+            return metrics.with_estimates(finished)
         except KeyboardInterrupt as error:
-            raise Interrupted(finish(done)) from error
+            raise Interrupted(replace(finished, done=done) if finished else finish(done)) from error
         except LimitExceeded as error:
             raise _with_decision(error, player.describe_decision()) from error
 

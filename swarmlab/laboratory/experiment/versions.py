@@ -107,38 +107,73 @@ def check_out(ref: str, say: Callable[[str], None], *, has_working_copy: bool = 
         StateError: The installation failed.
     """
     commit = _git("rev-parse", "--verify", "--quiet", f"{ref}^{{commit}}", wanted=f"a commit, tag or branch {ref!r}")
-    below = _git("rev-parse", "--show-prefix", wanted="a git repository")
+    below = _git("rev-parse", "--show-prefix")
     home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "versions" / commit
     tree = home.resolve() / "tree"
     if not tree.is_dir():
         home.mkdir(parents=True, exist_ok=True)
-        _git("worktree", "prune", wanted="a git repository")
+        _git("worktree", "prune")
         _git("worktree", "add", "--detach", "--quiet", str(tree), commit, wanted=f"a work tree of {ref}")
-    root = Path(_git("rev-parse", "--show-toplevel", wanted="a git repository"))
+    root = Path(_git("rev-parse", "--show-toplevel"))
+    _refuse_installed_copies(root, commit)
+    _add_submodules(root, tree, commit)
     checkout, python, has_swarmlab = Checkout(root=str(root), tree=str(tree)), "", False
     if _needs_installation(tree, ref, root if has_working_copy else None):
         venv = _find_environment(tree, ref, say)
         [packages] = venv.glob("lib/python*/site-packages")
         python, has_swarmlab = str(venv / "bin" / "python"), (packages / "swarmlab").is_dir()
         checkout = replace(checkout, packages="" if has_swarmlab else str(packages))
-    _link_untracked(root, tree)
+    _link_untracked(root, tree, commit)
     folder = str(tree / below)
     return CodeVersion(
         ref=ref, commit=commit, folder=folder, python=python, checkout=checkout, has_swarmlab=has_swarmlab
     )
 
 
-def _link_untracked(root: Path, tree: Path) -> None:
+def _link_untracked(root: Path, tree: Path, commit: str) -> None:
     """Let the commit's code find the files that no commit has, such as a downloaded model or a generated module."""
-    names = _git("-C", str(root), "ls-files", "-z", "--others", "--directory", wanted="a git repository")
-    for name in filter(None, names.split("\0")):
-        link = tree / name
-        is_generated = link.name in ("__pycache__", "build") or link.suffix == ".egg-info"
-        if link.parent.is_dir() and not is_generated and not tree.is_relative_to(root / name):
-            if link.is_symlink() and not link.exists():  # It leads to another clone, which is gone.
-                link.unlink(missing_ok=True)
-            with suppress(FileExistsError):
-                link.symlink_to(root / name)
+    listed = _git("-C", str(root), "ls-files", "-z", "--others", "--directory")
+    wanted = {
+        tree / name: root / name
+        for name in (each.rstrip("/") for each in listed.split("\0") if each)
+        if not name.endswith(("__pycache__", "build", ".egg-info")) and not tree.is_relative_to(root / name)
+        if not (tree / f"{name}.py").exists()  # A new package would hide that module of the commit.
+    }
+    tracked = {tree / name for name in _git("ls-tree", "-rz", "--name-only", "--full-tree", commit).split("\0")}
+    for link in (
+        path
+        for folder in {each for name in tracked for each in name.parents if each.is_relative_to(tree)}
+        for path in folder.iterdir()
+    ):
+        if link.is_symlink() and link not in tracked and link.readlink() != wanted.get(link):
+            link.unlink(missing_ok=True)  # It is from an earlier run.
+    for link, target in wanted.items():
+        with suppress(FileExistsError, FileNotFoundError):  # The commit has that name, or lacks its directory.
+            link.symlink_to(target)
+
+
+def _add_submodules(root: Path, tree: Path, commit: str) -> None:
+    """Check out the commit's version of each submodule that the working copy has."""
+    entries = _git("ls-tree", "-rdz", "--full-tree", commit).split("\0")
+    for (_, kind, version), name in (
+        (head.split(), name) for head, _, name in (each.partition("\t") for each in entries if each)
+    ):
+        if kind == "commit" and (root / name / ".git").exists() and not (tree / name / ".git").exists():
+            words = "worktree", "add", "--force", "--detach", "--quiet", str(tree / name), version
+            _git("-C", str(root / name), *words, wanted=f"the commit {version} of the submodule {name}")
+
+
+def _refuse_installed_copies(root: Path, commit: str) -> None:
+    """Raise StateError if a changed subdirectory is installed as a copy, which all arms would import."""
+    for one in distributions():
+        origin = json.loads(one.read_text("direct_url.json") or "{}")
+        folder = Path(unquote(origin.get("url", "")).removeprefix("file://"))
+        is_copy = "dir_info" in origin and not origin["dir_info"].get("editable")
+        if is_copy and root in folder.parents and _git("diff", "--name-only", commit, "--", str(folder)):
+            raise api.StateError(
+                f"{one.name} is a copy of the changed directory {folder}, so the baseline would run its new code; "
+                f"wanted: pip install -e {folder}"
+            )
 
 
 def _find_environment(tree: Path, ref: str, say: Callable[[str], None]) -> Path:
@@ -192,6 +227,7 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
         (f"--rebalance {run.rebalance}", result.run.rebalance != run.rebalance),
         ("--move-time", result.run.move_time != run.move_time),
         (f"the measures of {', '.join(run.measures)}", result.run.measures != run.measures),
+        ("the baseline's measures", run.checkout != run.baseline_checkout != result.run.baseline_checkout),
     ):
         if is_ignored:
             return FailedRun(error=f"the other version of swarmlab ignores {what}, wanted: a later one", hopeless=True)
@@ -205,7 +241,7 @@ def _call(process: FunctionProcess, run: Run) -> Any:
         raise api.SwarmlabError(f"the process of the other version {str(error).removeprefix('it ')}") from error
 
 
-def _git(*words: str, wanted: str) -> str:
+def _git(*words: str, wanted: str = "a git repository") -> str:
     try:
         done = subprocess.run(["git", *words], capture_output=True, text=True, check=False)  # noqa: S603, S607
     except FileNotFoundError as error:

@@ -6,6 +6,7 @@ from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
+from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines
@@ -60,6 +61,8 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
 
 def _cases(suite: Element, comparison: Comparison) -> None:
     """Add the test cases. If there are gates, only they and undone work can fail, as in the verdict."""
+    if comparison.basis == UNJUDGED:
+        SubElement(_case(suite, UNJUDGED), "failure", message=_clean(comparison.reason))
     for gate in comparison.gates:
         case = _case(suite, gate.gate)
         if gate.verdict == "failed":

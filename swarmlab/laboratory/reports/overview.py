@@ -72,10 +72,23 @@ class ReportOverview(NamedTuple):
 
 def to_overview(report: TrialReport) -> ReportOverview:
     """Return the overview of a result of `TrialReport.for_readers`."""
+    report, common = _with_short_names(report)
     plan, notes = report.plan, list_notes(report)
     cluster = plan.arms[0].cluster or plan.setting.cluster
     caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
+    caption += f"; candidates: {common}" if common else ""
     return _create(report, _write_headline(report), [*_list_rows(report)], caption, notes)
+
+
+def _with_short_names(report: TrialReport) -> tuple[TrialReport, str]:
+    """Return the report with only the swept parameters as the candidates' names, and what those names had in common."""
+    names = [one.candidate.split() for one in report.comparisons]
+    common = [word for word in names[0] if all(word in other for other in names)]
+    short = [[word for word in name if word not in common] for name in names]
+    if not all(name and all("=" in word for word in name) for name in short):
+        return report, ""
+    comparisons = (replace(one, candidate=" ".join(name)) for one, name in zip(report.comparisons, short, strict=True))
+    return replace(report, comparisons=tuple(comparisons)), " ".join(common)
 
 
 def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
@@ -280,13 +293,15 @@ def list_notes(report: TrialReport) -> list[str]:
         *reader_notes(report, is_short=True),
         *of_each(_explain_verdict),
     ]
-    return list(dict.fromkeys(notes))
+    return list(dict.fromkeys(note.replace("?.", "?") for note in notes))
 
 
 def _explain_verdict(comparison: Comparison) -> Iterator[str]:
     """Yield the causes of a loss, and how to name another objective than the assumed one."""
     if comparison.verdict == WORSE:
         yield from (comparison.overload_cause, comparison.wait_cause, comparison.first_difference)
+    elif comparison.verdict == INCONCLUSIVE:
+        yield comparison.wait_cause
     aim = comparison.aim
     if aim is not None and (aim.unusable or (aim.source == "assumed" and not comparison.warnings)):
         is_content = comparison.verdict == BETTER

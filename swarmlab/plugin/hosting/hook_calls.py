@@ -252,7 +252,10 @@ class HookCalls:
         for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
             pass
         for host in self.measuring_hosts:
-            host.observe(decision)
+            try:
+                host.observe(decision)
+            except api.PluginError as error:  # It may read the state of a hook that only the original runs.
+                host.notes[:] = host.notes or [str(error)]
 
     @property
     def has_observers(self) -> bool:

@@ -4,12 +4,16 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 from command_line import run_command
 from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSITORIES
 from laboratory.experiment.test_github_action import ACTION, read_inputs
+
+from swarmlab import api
+from swarmlab.laboratory.experiment.versions import check_out
 
 SMALL = ("--workload=services:count=2,replicas=2,cpu=1", "--cluster=4x4cpu/8GiB")
 #: It counts the calls of a hook that decides, so no copy of it can.
@@ -128,3 +132,68 @@ def test_a_plugin_without_an_objective_is_never_better(pull_request, before, aft
 def test_a_gain_that_only_the_new_version_can_compute_must_be_accepted(pull_request, flags, verdict):
     pull_request({"mine.py": COUNTER.replace("append(1)", "extend([1, 1])")}, "[1, 1]", "[1]")
     assert judge(*SMALL, *flags)[0] == verdict
+
+
+CACHED = (
+    HEAD
+    + """
+DEAR = set()
+@hookimpl
+def swarmlab_score(node):
+    if node.labels.get("zone") == "b":
+        DEAR.add(node.id)
+    return node.id not in DEAR
+@hookimpl
+def swarmlab_measure(cluster):
+    return {"dear": (sum(task.node.id in DEAR for task in cluster.tasks), "lower")}
+"""
+)
+
+
+def test_a_count_of_violations_that_needs_state_is_no_false_zero(pull_request):
+    pull_request({**REPOSITORIES["apart"][0], "mine.py": CACHED}, "not in DEAR", "in DEAR")
+    assert judge("--workload=load.yml")[0] == "worse"
+
+
+def test_a_new_package_does_not_hide_the_module_of_the_commit(pull_request):
+    pull_request(REPOSITORIES["price"][0], "return PRICES", "return -PRICES")
+    Path("lib/tariff").mkdir()
+    Path("lib/tariff.py").rename("lib/tariff/__init__.py")
+    assert judge("--workload=load.yml")[0] == "worse"
+
+
+@pytest.mark.quick
+def test_a_checkout_links_only_the_files_that_are_untracked_now(pull_request):
+    pull_request({"mine.py": "1"}, "1", "2")
+    for name in ("model", "later"):
+        Path(name).touch()
+    check_out("HEAD", print)
+    subprocess.run(["git", "add", "later"], check=True)
+    assert sorted(path.name for path in Path(check_out("HEAD", print).folder).glob("[!.]*")) == ["mine.py", "model"]
+
+
+@pytest.mark.quick
+def test_a_checkout_has_the_commit_of_a_submodule(pull_request):
+    Path("lib/rule.py").write_text("old")
+    for words in ("init -q", "add .", "commit -qm one"):
+        subprocess.run(["git", "-C", "lib", "-c", "user.name=a", "-c", "user.email=a@b", *words.split()], check=True)
+    pull_request({"lib/rule.py": "old"}, "old", "new")
+    assert [Path(check_out("HEAD", print).folder, "lib/rule.py").read_text() for _ in "12"] == ["old"] * 2
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("is_editable", "text", "is_refused"), [(False, "2", True), (True, "2", False), (False, "1", False)]
+)
+def test_an_installed_copy_of_changed_code_is_refused(
+    pull_request, tmp_path, monkeypatch, is_editable, text, is_refused
+):
+    pull_request({"lib/rule.py": "1"}, "1", text)
+    (info := tmp_path / "rule-1.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: rule")
+    (info / "direct_url.json").write_text(
+        json.dumps({"url": Path("lib").absolute().as_uri(), "dir_info": {"editable": is_editable}})
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(api.StateError, match="pip install -e") if is_refused else nullcontext():
+        assert check_out("HEAD", print).ref == "HEAD"

@@ -131,7 +131,9 @@ def test_no_output_flag_changes_the_metrics_of_a_workload(flags):
     Path("mine.py").write_text(CARELESS)
     # An explanation has to call the filters again, which a plugin can count.
     Path("counter.py").write_text(
-        COUNTER.replace("swarmlab_score", "swarmlab_filter").replace("node.free_cpus", "True")
+        COUNTER.replace("swarmlab_score", "swarmlab_filter")
+        .replace("node.free_cpus", "True")
+        .replace("len(CALLS)", "1" if "explain" in flags else "len(CALLS)")
     )
 
     def read(*more):
@@ -162,3 +164,23 @@ def test_balance_on_unequal_nodes_is_relative_to_their_capacity(large):
 def test_a_strategy_that_moves_tasks_gets_nodes_that_fail_unless_metrics_are_named():
     assert "failures:" in ab("--candidate=rebalance", "--horizon=10s").out
     assert "poisson:" in ab("--candidate=rebalance", "--horizon=10s", "--metric=packing").out
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("observer", "metric", "values", "text"),
+    [
+        ("SEEN[0]", "1", [1, 1], "has failed"),
+        ("pass", "SEEN[0]", [None, 1], "has no value for spread, since"),
+        ("pass", "SEEN.count(2)", [0, 0], "is 0 in all runs"),
+    ],
+)
+def test_a_copy_that_lacks_state_fails_no_run(observer, metric, values, text):
+    hooks = (
+        "score(node): SEEN.append(1); return -node.free_cpus",
+        f"observe(): {observer}",
+        f"measure(): return {{'mine': ({metric}, 'lower')}}",
+    )
+    Path("mine.py").write_text(f"{HEAD}SEEN = []" + "".join(f"\n@hookimpl\ndef swarmlab_{hook}" for hook in hooks))
+    result = compare("services:count=1,replicas=2,cpu=1", "2x4cpu/8GiB", candidate_plugins="./mine.py", seeds=1)
+    assert ([run.get("mine") for run in result.runs], text in repr(result)) == (values, True)

@@ -228,8 +228,8 @@ def test_the_first_sentence_names_the_gain_beside_the_price():
         f"new is better than old: {gain} 21.8 % instead of 43.5 %, at the price of 1 move instead of 0."
     )
     assert verdict_sentence(compare({"imbalance_cpu": "perhaps down"}, 4.1), "old") == (
-        f"It is unclear whether new is better or worse than old: {gain} 32.9 % instead of 43.5 %, which may be "
-        "chance, at the price of 4.1 moves instead of 0. More seeds are needed."
+        f"It is unclear whether new is better or worse than old: {gain} 32.9 % instead of 43.5 %, which is not "
+        "statistically significant, at the price of 4.1 moves instead of 0. More seeds are needed."
     )
 
 

@@ -89,6 +89,9 @@ def print_report(report: TrialReport, output: str) -> None:
     for one in report.comparisons:
         name = f" for {one.candidate}" if len(report.comparisons) > 1 else ""
         print(printable(f"verdict: {one.verdict} ({_describe_reason(one)}){name}"))
+    if output != "wide" and sum(bool(one.winner_commands) for one in report.comparisons) > 1:
+        print("-o wide prints the command that runs each winner in your cluster.")
+        return
     for line in winner_lines(report):
         print(printable(line))
 

@@ -1,0 +1,66 @@
+"""Custom metrics that an arm cannot compute: it has no value then, never a false 0."""
+
+from collections.abc import Collection, Mapping
+from itertools import chain
+
+from msgspec.structs import replace
+
+from swarmlab.laboratory.ab.caveats import RunPairs
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
+from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version
+from swarmlab.laboratory.experiment.runs import Arm, RunResult
+
+_REMEDY = "Collect such state in swarmlab_observe, which is called in all arms"
+
+
+def find_stateful(outcomes: Mapping[str, Mapping[int, RunResult]], owners: Mapping[str, str]) -> set[str]:
+    """Return `Run.stateful_measures`, from the runs of each arm and `TrialPlan.measure_owners`.
+
+    A copy lacks state if it disagrees with its original. A count of violations is 0 there, too. So it also lacks state
+    if it is always 0, and another version of the plugin counts something after other decisions.
+    """
+    found, runs = set(), [(arm, run) for arm, own in outcomes.items() for run in own.values()]
+    nonzero = {name for _, run in runs for name in run.directions if run.metrics.get(name) != 0}
+    for arm, run in runs:
+        for name, plugin in run.reasons.unequal_measures.items() if run.reasons else ():
+            original = outcomes.get(owners.get(plugin, ""), {}).get(run.run.seed)
+            has_plugin = run.aims is not None and plugin in run.aims.measuring and name in run.directions
+            differs = has_plugin and original is not None and original.log_sha256 != run.log_sha256
+            if owners.get(plugin) == arm or (differs and name not in nonzero):
+                found.add(name)
+    return found
+
+
+def describe_stateful(name: str, arm: Arm) -> str:
+    """Return why an arm without the plugin lacks such a metric."""
+    return f"{name} has no value for {arm.label}, since it reads the state of a hook that decides. {_REMEDY}"
+
+
+def judge_missing_values(
+    comparison: Comparison, arms: tuple[Arm, Arm], runs: RunPairs, stateful: Collection[str]
+) -> Comparison:
+    """Return the comparison with a warning for each such metric, and inconclusive if its objective is missing."""
+    directions = {name: better for run in chain(*runs) for name, better in run.directions.items()}
+    warnings, lacking = [], []
+    for name, better in directions.items():
+        old, new = ([run.run.seed for run in own if name not in run.metrics] for own in zip(*runs, strict=True))
+        if arms[0].ref and len(old) == len(runs) and name not in stateful:
+            continue  # The commit has no such metric yet.
+        if old or new:
+            arm, seeds = (arms[1], new) if len(new) > len(old) else (arms[0], old)
+            who = "either arm" if old == new else arm.label
+            text = f"{name} is not compared: it has no value for {who} at seed {seeds[0]}"
+            warnings.append(f"{describe_stateful(name, arm) if name in stateful else text}.")
+            lacking += [name] if better and old != new else []
+        elif runs[0][0].run.measures and not (comparison.identical or any(run.metrics[name] for run in chain(*runs))):
+            warnings.append(
+                f"{name} is 0 in all runs. That is false if it reads the state of a hook that decides. {_REMEDY}."
+            )
+    comparison, source = replace(comparison, warnings=tuple(warnings)), comparison.aim and comparison.aim.source
+    is_needed = source == "assumed" or (source == "declared" and is_later_version(*arms))
+    if not (lacking and is_needed) or comparison.identical or comparison.verdict == WORSE:
+        return comparison
+    return replace(
+        comparison, verdict=INCONCLUSIVE, reason=f"an arm has no value of {', '.join(lacking)}", basis=UNJUDGED
+    )
