@@ -169,7 +169,8 @@ def test_a_checkout_links_only_the_files_that_are_untracked_now(pull_request):
         Path(name).touch()
     check_out("HEAD", print)
     subprocess.run(["git", "add", "later"], check=True)
-    assert sorted(path.name for path in Path(check_out("HEAD", print).folder).glob("[!.]*")) == ["mine.py", "model"]
+    names = sorted(path.name for path in Path(check_out("HEAD", print).folder).glob("[!.]*"))
+    assert names == ["lib", "mine.py", "model"]
 
 
 @pytest.mark.quick
