@@ -251,7 +251,7 @@ def results() -> table.Panel:
     about = "Each arm's mean over all seeds, and a candidate's change from the baseline with its confidence interval."
     return text_matrix(
         "Results", about, first_of(stored("swarmlab_experiment_cell_position", RUN), unjudged), "Metric"
-    ).height(7)
+    ).height(8)
 
 
 def notes() -> stat.Panel:

@@ -189,3 +189,30 @@ def test_a_new_service_finds_the_current_copy(crowded, before, flags, node):
     cluster, new = crowded(VOLUME), f"service create --name new {VOLUME} --constraint node.hostname==w2 box"
     cluster.type(*(line.replace("NEW", new) for line in before), f"service create --name other {VOLUME}{flags} box")
     assert cluster.running("other") == {node: 1}
+
+
+@pytest.mark.parametrize("name", ["db", "renamed"])
+def test_each_replica_inherits_its_own_copy_although_another_service_uses_one(crowded, name):
+    cluster = crowded(VOLUME)
+    cluster.type("service scale db=2")
+    before = cluster.running("db")
+    [second] = set(before) - {"w1"}
+    cluster.type("service rm db", f"service create --name side {VOLUME} --constraint node.hostname=={second} box")
+    cluster.type(f"service create --name {name} --replicas 2 {VOLUME} box")
+    assert cluster.running(name) == before
+
+
+@pytest.mark.parametrize(("name", "node"), [("db", "w1"), ("other", "w2")])
+def test_an_old_copy_that_is_in_use_again_attracts_only_its_own_service(crowded, name, node):
+    cluster = crowded(VOLUME)
+    users = (
+        f"service create --name on-{host} {VOLUME} --constraint node.hostname=={host} box" for host in ("w2", "w1")
+    )
+    cluster.type("service rm db", *users, f"service create --name {name} {VOLUME} box")
+    assert cluster.running(name) == {node: 1}
+
+
+def test_two_heirs_with_one_host_port_both_run(crowded):
+    cluster, port = crowded(VOLUME), "--publish mode=host,published=80,target=80"
+    cluster.type("service rm db", *(f"service create --name {name} {VOLUME} {port} box" for name in "ab"))
+    assert (cluster.running("a"), len(cluster.running("b"))) == ({"w1": 1}, 1)

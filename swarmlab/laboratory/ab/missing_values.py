@@ -29,6 +29,10 @@ def find_stateful(outcomes: Mapping[str, Mapping[int, RunResult]], owners: Mappi
             differs = has_plugin and original is not None and original.log_sha256 != run.log_sha256
             if owners.get(plugin) == arm or (differs and name not in nonzero):
                 found.add(name)
+        for name in run.reasons.unobserved_measures if run.reasons else ():
+            original = outcomes.get(owners.get(run.measured_by[name], ""), {}).get(run.run.seed)
+            if original and original.reasons and name not in original.reasons.unobserved_measures:
+                found.add(name)  # Nothing shows that the metric is right without the observer.
     return found
 
 
@@ -42,7 +46,7 @@ def judge_missing_values(
 ) -> Comparison:
     """Return the comparison with a warning for each such metric, and inconclusive if its objective is missing."""
     directions = {name: better for run in chain(*runs) for name, better in run.directions.items()}
-    warnings, lacking = [], []
+    warnings, lacking, has_copies = [], [], runs[0][0].run.measures or runs[0][0].run.baseline_measures
     for name, better in directions.items():
         old, new = ([run.run.seed for run in own if name not in run.metrics] for own in zip(*runs, strict=True))
         if arms[0].ref and len(old) == len(runs) and name not in stateful:
@@ -53,7 +57,7 @@ def judge_missing_values(
             text = f"{name} is not compared: it has no value for {who} at seed {seeds[0]}"
             warnings.append(f"{describe_stateful(name, arm) if name in stateful else text}.")
             lacking += [name] if better and old != new else []
-        elif runs[0][0].run.measures and not (comparison.identical or any(run.metrics[name] for run in chain(*runs))):
+        elif has_copies and not (comparison.identical or any(run.metrics[name] for run in chain(*runs))):
             warnings.append(
                 f"{name} is 0 in all runs. That is false if it reads the state of a hook that decides. {_REMEDY}."
             )

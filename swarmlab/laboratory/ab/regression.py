@@ -61,10 +61,15 @@ def judge_version(
         )
         reason = "its results have changed, and it has no objective" if gains or has_new_note else ""
     reported = {*stateful, *_OF_OWN_RULES, *(runs[0][1].reasons.plugin_metrics if runs[0][1].reasons else ())}
+    # A count of violations that is always 0 may lack its state.
+    reported.update(one.metric for one in comparison.judged if one.is_own and not (one.baseline or one.candidate))
     doubted = [effect.metric for effect in comparison.judged] if has_new_note else gains
     if not is_accepted and (names := join_texts([name for name in doubted if name in reported])):
         reason = f"it computes {names} for itself"
         warnings.append(f"The baseline's code cannot compute {names} for the new version. To trust it, add {_ACCEPT}.")
+    losses = [one.metric for one in comparison.judged if one.verdict == WORSE and one.metric in stateful]
+    if losses and not is_accepted:
+        warnings.append(f"Each version computes {join_texts(losses)} for itself. For a new definition, add {_ACCEPT}.")
     comparison = replace(comparison, warnings=(*warnings, *comparison.warnings))
     if not reason or comparison.verdict == WORSE:
         return comparison

@@ -78,7 +78,9 @@ class CustomMetrics:
                 for name, host in {**own, **copied}.items()
                 if self._differs(name, copied.get(name))
             }
-            result = replace(result, reasons=replace(result.reasons, unequal_measures=unequal))
+            unobserved = tuple(name for name, host in copied.items() if host.notes)
+            reasons = replace(result.reasons, unequal_measures=unequal, unobserved_measures=unobserved)
+            result = replace(result, reasons=reasons)
         return replace(
             result,
             metrics=metrics,

@@ -205,6 +205,8 @@ class RunReasons(api.Value, frozen=True):
     plugin_notes: tuple[str, ...] = ()
     #: {measure that the run's own plugins give otherwise than `Run.measures` do: its plugin}
     unequal_measures: Mapping[str, str] = {}
+    #: The custom metrics of those copies whose `swarmlab_observe` has failed.
+    unobserved_measures: tuple[str, ...] = ()
     #: The metrics that `swarmlab_metrics` has added.
     plugin_metrics: tuple[str, ...] = ()
 

@@ -136,8 +136,9 @@ def _link_untracked(root: Path, tree: Path, commit: str) -> None:
     wanted = {
         tree / name: root / name
         for name in (each.rstrip("/") for each in listed.split("\0") if each)
-        if not name.endswith(("__pycache__", "build", ".egg-info")) and not tree.is_relative_to(root / name)
-        if not (tree / f"{name}.py").exists()  # A new package would hide that module of the commit.
+        if not f"/{name}".endswith(("/__pycache__", "/build", ".egg-info")) and not tree.is_relative_to(root / name)
+        # A new package would hide that module of the commit.
+        if not ((tree / f"{name}.py").exists() and (root / name / "__init__.py").exists())
     }
     tracked = {tree / name for name in _git("ls-tree", "-rz", "--name-only", "--full-tree", commit).split("\0")}
     for link in (
@@ -148,7 +149,8 @@ def _link_untracked(root: Path, tree: Path, commit: str) -> None:
         if link.is_symlink() and link not in tracked and link.readlink() != wanted.get(link):
             link.unlink(missing_ok=True)  # It is from an earlier run.
     for link, target in wanted.items():
-        with suppress(FileExistsError, FileNotFoundError):  # The commit has that name, or lacks its directory.
+        # The commit may have that name, or lack its directory.
+        with suppress(FileExistsError, FileNotFoundError, NotADirectoryError):
             link.symlink_to(target)
 
 
@@ -160,7 +162,8 @@ def _add_submodules(root: Path, tree: Path, commit: str) -> None:
     ):
         if kind == "commit" and (root / name / ".git").exists() and not (tree / name / ".git").exists():
             words = "worktree", "add", "--force", "--detach", "--quiet", str(tree / name), version
-            _git("-C", str(root / name), *words, wanted=f"the commit {version} of the submodule {name}")
+            wanted = f"that commit of the submodule: git -C {name} fetch origin {version}"
+            _git("-C", str(root / name), *words, wanted=wanted)
 
 
 def _refuse_installed_copies(root: Path, commit: str) -> None:

@@ -72,8 +72,8 @@ class ReportOverview(NamedTuple):
 
 def to_overview(report: TrialReport) -> ReportOverview:
     """Return the overview of a result of `TrialReport.for_readers`."""
-    report, common = _with_short_names(report)
     plan, notes = report.plan, list_notes(report)
+    report, common = _with_short_names(report)
     cluster = plan.arms[0].cluster or plan.setting.cluster
     caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
     caption += f"; candidates: {common}" if common else ""

@@ -26,7 +26,7 @@ from swarmlab.plugin.decisions import (
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS, PluginCaller, to_scope
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult, LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
@@ -254,6 +254,8 @@ class HookCalls:
         for host in self.measuring_hosts:
             try:
                 host.observe(decision)
+            except LimitExceeded:
+                raise
             except api.PluginError as error:  # It may read the state of a hook that only the original runs.
                 host.notes[:] = host.notes or [str(error)]
 

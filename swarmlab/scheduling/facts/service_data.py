@@ -166,10 +166,12 @@ class ServiceData:
         nodes = {task.slot: node for task in live if (node := task.node_id or self._assigned.get(task.id))}
         nodes |= {slot: node for slot, node in self.common_nodes.items() if slot in self.slots}
         joined = {slot: self._copies[node] for slot, node in nodes.items() if node in self._copies}
-        taken = set(nodes.values())
-        free = (home for node, home in self._copies.items() if node not in taken)
         pending = {task.slot for task in live if not task.node_id} if live else {1}
-        return joined | dict(zip(sorted(pending.difference(joined, self.slots)), free, strict=False))
+        new = pending.difference(self.common_nodes)
+        inherited = {slot: home.node for slot, home in self._inherited.items() if slot in new}
+        taken = {*nodes.values(), *inherited.values()}
+        free = (home for node, home in self._copies.items() if node not in taken)
+        return joined | dict(zip(sorted(pending.difference(joined, inherited, self.slots)), free, strict=False))
 
     def _find_unreported(self, record: ReplicaData) -> DataHome | None:
         """Return the node of a task that may have started, although its node has not reported that yet."""
@@ -241,7 +243,10 @@ class ServiceData:
         """Return whether the copy of a removed service is a better choice than those that existing services write."""
         users = [each.service for each in in_use if each.nodes[source][0] == left.nodes[source][0]]
         if users:
-            return self.name not in users
+            is_joined = left.service != self.name and source in self._followed
+            return self.name not in users and not is_joined
         others = [each for each in in_use if each.service != self.name]
-        is_stale = any(each.since > left.removed_at for each in others) if left.removed_at else False
+        siblings = {each.nodes[source][0] for each in self._list_writers(source) if each.service == left.service}
+        starts = (each.since for each in others if each.nodes[source][0] not in siblings)
+        is_stale = any(since > left.removed_at for since in starts) if left.removed_at else False
         return not others or (source in find_lasting_data(self._spec.task) and not is_stale)

@@ -152,7 +152,14 @@ def swarmlab_measure(cluster):
 
 def test_a_count_of_violations_that_needs_state_is_no_false_zero(pull_request):
     pull_request({**REPOSITORIES["apart"][0], "mine.py": CACHED}, "not in DEAR", "in DEAR")
-    assert judge("--workload=load.yml")[0] == "worse"
+    verdict, warnings = judge("--workload=load.yml")
+    assert (verdict, "Each version computes dear" in warnings) == ("worse", True)
+
+
+def test_a_typo_that_keeps_a_count_of_violations_at_zero_does_not_pass(pull_request):
+    pull_request({**REPOSITORIES["apart"][0], "mine.py": CACHED}, '.get("zone")', '.get("zoen")')
+    verdict, warnings = judge("--workload=load.yml")
+    assert (verdict, "dear is 0 in all runs" in warnings) == ("inconclusive", True)
 
 
 def test_a_new_package_does_not_hide_the_module_of_the_commit(pull_request):
@@ -198,3 +205,38 @@ def test_an_installed_copy_of_changed_code_is_refused(
     monkeypatch.syspath_prepend(tmp_path)
     with pytest.raises(api.StateError, match="pip install -e") if is_refused else nullcontext():
         assert check_out("HEAD", print).ref == "HEAD"
+
+
+@pytest.mark.quick
+def test_a_checkout_links_data_that_is_named_like_a_module_or_a_build(pull_request):
+    pull_request({"model.py": "1", "data": ""}, "1", "2")
+    Path("data").unlink()
+    for name in ("model/x", "prebuild/x", "build/x", "data/x", "data/y"):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).touch()
+    subprocess.run(["git", "add", "data/y"], check=True)
+    found = Path(check_out("HEAD", print).folder).glob("*/x")
+    assert sorted(path.parent.name for path in found) == ["model", "prebuild"]
+
+
+def test_a_metric_whose_observer_fails_in_one_arm_has_no_value_there(tmp_path):
+    (path := tmp_path / "mine.py").write_text(
+        HEAD
+        + """
+NODES, SEEN = set(), []
+@hookimpl
+def swarmlab_score(node):
+    return -node.free_cpus
+@hookimpl
+def swarmlab_observe(decision):
+    assert len(NODES) < 2
+    SEEN.append(decision)
+@hookimpl
+def swarmlab_measure(cluster):
+    NODES.update(task.node.id for task in cluster.tasks)
+    return {"seen": (len(SEEN), "higher")}
+"""
+    )
+    workload = "--workload=poisson:tasks=12,rate=0.1,cpu=0.1", "--cluster=4x64cpu/800GiB"
+    result = run_command(["ab", "-q", "--jobs=1", "--seeds=2", f"--candidate-plugin={path}", *workload])
+    assert "seen has no value for spread" in result.out, result
