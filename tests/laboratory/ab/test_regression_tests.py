@@ -237,6 +237,6 @@ def swarmlab_measure(cluster):
     return {"seen": (len(SEEN), "higher")}
 """
     )
-    workload = "--workload=poisson:tasks=12,rate=0.1,cpu=0.1", "--cluster=4x64cpu/800GiB"
+    workload = "--workload=poisson:tasks=12,rate=6/m,cpu=0.1", "--cluster=4x64cpu/800GiB"
     result = run_command(["ab", "-q", "--jobs=1", "--seeds=2", f"--candidate-plugin={path}", *workload])
     assert "seen has no value for spread" in result.out, result
