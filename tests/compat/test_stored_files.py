@@ -11,6 +11,7 @@ from command_line import run_command
 from compat.releases import RELEASES, ROOT, find_lost_fields, find_releases, for_each_file, for_each_release
 
 from swarmlab.laboratory import load_result, load_runs
+from swarmlab.laboratory.experiment import run_metrics
 
 #: Metrics that measure the machine.
 REAL_TIMES = {"decision_ms_p50", "decision_ms_p99", "run_seconds"}
@@ -21,6 +22,13 @@ def unpacked(release, tmp_path, monkeypatch):
     """Run the test among the files of the release."""
     release.unpack(tmp_path)
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def all_samples(monkeypatch):
+    """Count the samples before the first placement, as 0.7.0 did. That is the only correction of these figures."""
+    sample = run_metrics.ClusterSample
+    monkeypatch.setattr(run_metrics, "ClusterSample", lambda *fields, is_early: sample(*fields))
 
 
 def read_output(*words):
@@ -88,7 +96,7 @@ def test_the_first_results_of_each_kind_are_drawn(release, folder, unpacked):
     ("release", "folder"),
     [pytest.param(each, Path(name), id=f"{each.name}/{name}") for each in RELEASES for name in each.repeated],
 )
-def test_a_repeated_run_writes_the_same_figures_and_columns(release, folder, unpacked):
+def test_a_repeated_run_writes_the_same_figures_and_columns(release, folder, unpacked, all_samples):
     run, again = release.read_json(f"{folder}/manifest.json")["run"], Path("again")
     flags = [f"--{key}={run[key]}" for key in ("workload", "cluster", "strategy", "queue", "seed") if run[key] != ""]
     read_output("sim", "run", "-q", *flags, f"--output={again}")
@@ -128,7 +136,7 @@ def test_the_output_of_a_comparison_keeps_its_fields():
 
 
 @for_each_file("compare.py")
-def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, capsys):
+def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, all_samples, capsys):
     """The program names its metric, so its verdict does not depend on a default."""
     runpy.run_path(name, run_name="__main__")
     assert capsys.readouterr().out == release.read_text("expect/compare.txt")

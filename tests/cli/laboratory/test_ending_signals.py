@@ -7,6 +7,7 @@ import select
 import signal
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 from command_line import run_command
@@ -21,7 +22,10 @@ def test_the_report_survives(tmp_path, number, jobs):
     terminal, output = pty.openpty()
     command = [sys.executable, "-m", "swarmlab", "ab", *flags.split()]
     target = output if number == signal.SIGHUP else subprocess.DEVNULL
-    with subprocess.Popen(command, cwd=tmp_path, stdout=target, stderr=target, start_new_session=True) as process:
+    reset = partial(signal.signal, signal.SIGHUP, signal.SIG_DFL)  # Under nohup, the command would ignore it.
+    with subprocess.Popen(
+        command, cwd=tmp_path, stdout=target, stderr=target, start_new_session=True, preexec_fn=reset
+    ) as process:
         os.close(output)
         while len(list(tmp_path.glob("runs/*/seed-*"))) < 5 and process.poll() is None:
             if select.select([terminal] * (target == output), [], [], 0.05)[0]:

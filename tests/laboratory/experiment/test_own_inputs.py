@@ -203,5 +203,6 @@ def test_the_usage_of_nodes_is_that_of_the_instant():
 def test_the_report_says_what_the_verdict_rests_on(capsys, usage, words):
     write_stack("scale: 2", "  db: {}")
     Path("use.csv").write_text("time,name,cpu,memory\n0,web,3,1GiB\n0,db,1,1GiB\n60,db,1,1GiB\n")
-    main(["ab", f"--workload=shop.yml{usage}", f"--cluster={CLUSTER}", "--candidate=binpack", "--seeds=2", "--jobs=1"])
+    flags = "--candidate=binpack", "--seeds=2", "--jobs=1", "-owide"
+    main(["ab", f"--workload=shop.yml{usage}", f"--cluster={CLUSTER}", *flags])
     assert words in capsys.readouterr().out

@@ -205,10 +205,10 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
     # Ctrl-C may also interrupt a sample.
     readings = iter(range(1000))
 
-    def moment(*fields: Any) -> ClusterSample:
+    def moment(*fields: Any, **named: Any) -> ClusterSample:
         if next(readings) == 100:
             raise KeyboardInterrupt
-        return ClusterSample(*fields)
+        return ClusterSample(*fields, **named)
 
     with monkeypatch.context() as patched:
         patched.setattr("swarmlab.laboratory.experiment.run_metrics.ClusterSample", moment)

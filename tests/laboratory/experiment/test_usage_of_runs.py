@@ -225,7 +225,7 @@ def test_long_names_of_workloads_get_different_labels():
     run_command(["ab", *flags, *f"--cluster {TWO} --candidate binpack --seeds 2 --jobs 1 --html out.html".split()])
     page = Path("out.html").read_text()
     assert all(f"tasks={tasks},rate=1/s...</text>" in page for tasks in (3, 4))
-    assert f"<td class=name>{workloads[0]}" in page
+    assert f"On {workloads[0]}:" in page
 
 
 @pytest.mark.parametrize(("call", "plans"), [("view.usage()", 6), ("pass", 0)])
