@@ -4,12 +4,15 @@ import io
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.service import local_data
 from swarmlab.own_cluster.daemon.node_history import NodeHistory
 from swarmlab.own_cluster.daemon.state_directory import StateDirectory
 from swarmlab.own_cluster.executors.node_facts import NodeFacts
+from swarmlab.scheduling.facts.replica_data import ReplicaData
+from swarmlab.scheduling.facts.service_data import ServiceData
 
 pytestmark = pytest.mark.quick
 
@@ -109,3 +112,19 @@ def test_a_node_that_leaves_keeps_the_volumes_of_processes(tmp_path):
     with StateDirectory(tmp_path) as directory:
         directory.delete_all()
     assert [name for name in names if (tmp_path / name).exists()] == names[:2]
+
+
+def test_tasks_from_before_a_rejoin_do_not_restore_the_old_id(crowded):
+    cluster = crowded(VOLUME)
+    [task] = cluster.view.tasks_of(cluster.service("db").id)
+    stop(cluster)
+    rejoin(cluster)
+    record = ReplicaData("db", 1, {"rows": (task.node_id,)}).with_rejoined(cluster.view, [task])
+    assert record.with_tasks([task]).nodes == {"rows": (cluster.view.by_name(api.Node, "again").id,)}
+
+
+def test_a_task_without_a_node_is_not_misplaced(crowded):
+    cluster = crowded(VOLUME)
+    [task] = cluster.view.tasks_of(cluster.service("db").id)
+    data = ServiceData.of_task(cluster.view, task)
+    assert [data.is_misplaced(replace(task, node_id=node)) for node in ("", "other")] == [False, True]

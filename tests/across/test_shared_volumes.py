@@ -180,6 +180,7 @@ def test_node_commands_name_a_reader(crowded, line, text):
     [
         (["service rm db", "NEW"], "", "w2"),
         (["NEW", "service rm db"], "", "w1"),
+        (["NEW", "service rm db", "LATER"], "", "w2"),
         (["NEW", "service rm db"], ",readonly", "w2"),
         (["service update --replicas 0 --reserve-cpu 3 db"], " --reserve-cpu 3", "w1"),
         (["service update --label-add swarmlab.affinity.x=service!=none db"], ",readonly", "w1"),
@@ -187,7 +188,8 @@ def test_node_commands_name_a_reader(crowded, line, text):
 )
 def test_a_new_service_finds_the_current_copy(crowded, before, flags, node):
     cluster, new = crowded(VOLUME), f"service create --name new {VOLUME} --constraint node.hostname==w2 box"
-    cluster.type(*(line.replace("NEW", new) for line in before), f"service create --name other {VOLUME}{flags} box")
+    lines = {"NEW": new, "LATER": new.replace("new", "later")}
+    cluster.type(*(lines.get(line, line) for line in before), f"service create --name other {VOLUME}{flags} box")
     assert cluster.running("other") == {node: 1}
 
 

@@ -154,3 +154,12 @@ def test_a_gang_is_updated_and_scaled_at_once(swarm):
     cluster = swarm("--plugin gang")
     cluster.type("service create --name db --label swarmlab.gang=g v1", "service update --image v2 --replicas 2 db")
     assert [task.spec.container.image for task in cluster.tasks("db")] == ["v2"] * 2
+
+
+def test_the_warning_about_capacity_counts_no_completed_task(crowded):
+    cluster, flags = crowded("--mount src=rows,dst=/data"), "--reserve-cpu 2 --constraint node.hostname==w1"
+    cluster.model("once", "box", run="1s")
+    cluster.type(f"service create --name once --mode replicated-job {flags} box")
+    cluster.pass_time("10s")
+    assert cluster.run("service update --reserve-cpu 3 db").err == ""
+    assert "on w1, which has too little free capacity" in cluster.run("service update --reserve-cpu 5 db").err

@@ -55,7 +55,7 @@ class ServiceData:
 
     @classmethod
     def of_task(
-        cls, view: Snapshot, task: api.Task, assigned: Mapping[api.TaskId, api.NodeId] | None = None
+        cls, view: Snapshot, task: api.Task, assigned: Mapping[api.TaskId, api.NodeId] = {}
     ) -> "ServiceData | None":
         """Return the data for the spec of a task; None if it has no mounts or no service.
 
@@ -66,7 +66,7 @@ class ServiceData:
         if service is None:
             return None
         data = cls(view, service, replace(service.spec, task=task.spec))
-        data._assigned = assigned or {}
+        data._assigned = assigned
         return data
 
     def _find_written(self) -> set[str]:

@@ -106,3 +106,11 @@ async def test_the_last_containers_without_tasks(tmp_path):
         for texts in (["maybe"], ["true", "false"]):
             query = {"filters": json.dumps({"is-task": texts})}
             assert (await docker("GET", "/containers/json", params=query))[0] == 400
+
+
+async def test_a_prune_keeps_the_special_networks_of_the_engine(tmp_path):
+    engine, path = MockEngine(), tmp_path / "engine.sock"
+    for name in ("Ingress", "ConfigOnly", "Internal"):
+        engine.networks[name] = {"Id": name, "Name": name, "Created": "2020-01-01T00:00:00Z", name: True}
+    async with engine.on_socket(path), docker_node(tmp_path / "node", engine=path) as (_, docker):
+        assert await docker("POST", "/networks/prune") == (200, {"NetworksDeleted": ["Internal"]})

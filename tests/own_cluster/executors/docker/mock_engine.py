@@ -56,7 +56,6 @@ class MockEngine:
         self.containers: dict[str, dict[str, Any]] = {}
         #: {name: the request that created it}
         self.networks: dict[str, dict[str, Any]] = {}
-        #: Names of the networks in the answer to `prune`.
         #: Answer to each list of containers.
         self.listed: list[dict[str, Any]] = []
 
