@@ -4,6 +4,9 @@ import json
 
 import pytest
 
+from swarmlab import api
+from swarmlab.scheduling.facts.service_data import ServiceData
+
 pytestmark = pytest.mark.quick
 
 VOLUME = "--mount src=rows,dst=/data"
@@ -218,3 +221,12 @@ def test_two_heirs_with_one_host_port_both_run(crowded):
     cluster, port = crowded(VOLUME), "--publish mode=host,published=80,target=80"
     cluster.type("service rm db", *(f"service create --name {name} {VOLUME} {port} box" for name in "ab"))
     assert (cluster.running("a"), len(cluster.running("b"))) == ({"w1": 1}, 1)
+
+
+def test_a_replica_that_the_round_has_placed_takes_its_copy(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type(f"service create --name other --replicas 2 --reserve-cpu 9 {VOLUME} box")
+    second = max(cluster.view.tasks_of(cluster.service("other").id), key=lambda task: task.slot)
+    node = cluster.view.by_name(api.Node, "w1").id
+    data = ServiceData.of_task(cluster.view, second, {second.id: node})
+    assert (data.find_home(1), data.find_home(2).node) == (None, node)

@@ -46,7 +46,8 @@ def judge_missing_values(
 ) -> Comparison:
     """Return the comparison with a warning for each such metric, and inconclusive if its objective is missing."""
     directions = {name: better for run in chain(*runs) for name, better in run.directions.items()}
-    warnings, lacking, has_copies = [], [], runs[0][0].run.measures or runs[0][0].run.baseline_measures
+    has_copies = any(old.run.measures or old.run.baseline_measures for old, _ in runs)
+    warnings, lacking = [], []
     for name, better in directions.items():
         old, new = ([run.run.seed for run in own if name not in run.metrics] for own in zip(*runs, strict=True))
         if arms[0].ref and len(old) == len(runs) and name not in stateful:
