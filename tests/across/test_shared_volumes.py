@@ -230,3 +230,9 @@ def test_a_replica_that_the_round_has_placed_takes_its_copy(crowded):
     node = cluster.view.by_name(api.Node, "w1").id
     data = ServiceData.of_task(cluster.view, second, {second.id: node})
     assert (data.find_home(1), data.find_home(2).node) == (None, node)
+
+
+def test_a_global_service_is_bound_to_no_data(crowded):
+    cluster = crowded(f"{VOLUME} --mode global")
+    service = cluster.service("db")
+    assert ServiceData(cluster.view, service, service.spec).sources == {}

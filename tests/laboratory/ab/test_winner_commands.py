@@ -122,7 +122,7 @@ def test_samples_and_moves_are_switched_on_where_the_simulation_had_them(strateg
         (DOCKER_SWARM, "spread", {}, "already places tasks as new does"),
         (KUBERNETES, "kube", {}, "kube-scheduler already places pods"),
         (OWN_CLUSTER, "spread", {"plugins": ("sleep",)}, "No cluster can run new: .*simulated machines"),
-        (OWN_CLUSTER, "spread", {"ref": "v1"}, "a checkout of v1"),
+        (OWN_CLUSTER, "spread", {"ref": "v1"}, "the code of v1"),
     ],
 )
 def test_no_command_is_given_where_none_would_act(cluster, strategy, fields, why):
