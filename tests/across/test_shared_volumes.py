@@ -232,7 +232,8 @@ def test_a_replica_that_the_round_has_placed_takes_its_copy(crowded):
     assert (data.find_home(1), data.find_home(2).node) == (None, node)
 
 
-def test_a_global_service_is_bound_to_no_data(crowded):
-    cluster = crowded(f"{VOLUME} --mode global")
+def test_a_cluster_that_follows_docker_binds_no_replica(crowded, monkeypatch):
+    cluster = crowded(VOLUME)
     service = cluster.service("db")
+    monkeypatch.setattr("swarmlab.scheduling.facts.data_nodes.follows_docker", lambda view: True)
     assert ServiceData(cluster.view, service, service.spec).sources == {}

@@ -14,6 +14,7 @@ from laboratory.experiment.test_github_action import ACTION, read_inputs
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.versions import check_out
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 
 SMALL = ("--workload=services:count=2,replicas=2,cpu=1", "--cluster=4x4cpu/8GiB")
 #: It counts the calls of a hook that decides, so no copy of it can.
@@ -128,7 +129,9 @@ def test_a_plugin_without_an_objective_is_never_better(pull_request, before, aft
     assert (found, "Declare one" in warnings) == (verdict, asks)
 
 
-@pytest.mark.parametrize(("flags", "verdict"), [((), "inconclusive"), (("--accept-metrics",), "better")])
+@pytest.mark.parametrize(
+    ("flags", "verdict"), [((), "inconclusive"), (("--accept-metrics", "--metric=calls"), "better")]
+)
 def test_a_gain_that_only_the_new_version_can_compute_must_be_accepted(pull_request, flags, verdict):
     pull_request({"mine.py": COUNTER.replace("append(1)", "extend([1, 1])")}, "[1, 1]", "[1]")
     assert judge(*SMALL, *flags)[0] == verdict
@@ -240,3 +243,8 @@ def swarmlab_measure(cluster):
     workload = "--workload=poisson:tasks=12,rate=6/m,cpu=0.1", "--cluster=4x64cpu/800GiB"
     result = run_command(["ab", "-q", "--jobs=1", "--seeds=2", f"--candidate-plugin={path}", *workload])
     assert "seen has no value for spread" in result.out, result
+
+
+def test_a_checkout_leaves_built_in_modules_alone(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert Checkout(root=str(tmp_path), tree=str(tmp_path / "tree")).find_spec("sys", None).origin == "built-in"

@@ -184,3 +184,10 @@ def test_a_copy_that_lacks_state_fails_no_run(observer, metric, values, text):
     Path("mine.py").write_text(f"{HEAD}SEEN = []" + "".join(f"\n@hookimpl\ndef swarmlab_{hook}" for hook in hooks))
     result = compare("services:count=1,replicas=2,cpu=1", "2x4cpu/8GiB", candidate_plugins="./mine.py", seeds=1)
     assert ([run.get("mine") for run in result.runs], text in repr(result)) == (values, True)
+
+
+def test_a_custom_objective_needs_no_reservations():
+    Path("mine.py").write_text(HEAD + "@hookimpl\ndef swarmlab_measure(cluster):\n    return {'one': (1, 'lower')}")
+    Path("shop.yml").write_text("services: {web: {image: box}}")
+    result = ab("--workload=shop.yml", SMALL[1], "--candidate-plugin=./mine.py")
+    assert ("verdict: same" in result.out, "says little" in result.out) == (True, False), result

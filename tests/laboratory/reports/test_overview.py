@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from swarmlab.cli.laboratory.ab import tables
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
-from swarmlab.laboratory.ab.summary import describe_possible_loss
+from swarmlab.laboratory.ab.summary import _suggest_metric, describe_possible_loss
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.runs import ArmAims
-from swarmlab.laboratory.reports.overview import to_overview
+from swarmlab.laboratory.reports.openmetrics import _ScorecardRow
+from swarmlab.laboratory.reports.overview import ResultCell, to_overview
 
 pytestmark = pytest.mark.quick
 
@@ -93,3 +94,27 @@ def test_arms_that_do_not_fit_a_terminal_continue_below(report, monkeypatch, cap
     tables._print_overview(to_overview(report), has_details=False)
     text = capsys.readouterr().out
     assert (text.count("METRIC"), text.count("✓"), max(map(len, text.splitlines())) <= width) == (blocks, 5, True)
+
+
+def test_the_notes_have_the_doubts_that_the_headline_lacks():
+    one = replace(judge("a"), caveats=("doubt", "loss"), losses=("loss",))
+    assert to_overview(a_report(one)).notes == ["Caveat: loss."]
+    assert to_overview(a_report(one, judge("b"))).notes == ["a: Caveat: doubt; loss."]
+
+
+def test_a_missing_value_hides_no_other_change():
+    column = tables._to_column("a", [ResultCell("1", "+5%"), ResultCell("")], is_single=True)
+    assert [text.split() for text, _ in column] == [["a", "CHANGE"], ["1", "+5%"], []]
+
+
+def test_the_scorecard_has_the_standard_name():
+    [effect] = (one for one in judge("a").effects if one.metric == "packing")
+    assert "packing (in %, higher is better), the packing density" in _ScorecardRow(effect, True, "same").labels
+
+
+@pytest.mark.parametrize(("is_own", "suggested"), [(True, "imbalance_memory"), (False, "")])
+def test_a_custom_metric_is_suggested_although_it_is_named_like_a_judged_one(is_own, suggested):
+    comparison = judge("a", imbalance_cpu=0.1)
+    [gain] = (one for one in comparison.effects if one.metric == "imbalance_cpu")
+    other = replace(gain, metric="imbalance_memory", role="", is_own=is_own)
+    assert _suggest_metric(replace(comparison, effects=(gain, other)))[0] == suggested
