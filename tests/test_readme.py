@@ -41,7 +41,7 @@ def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: 
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
     assert f"at the price of {moves} moves" in report
-    assert re.findall(r"(?m)^imbalance_cpu .* -([\d.]+)%", report) == [gain]
+    assert re.findall(r"(?m)^CPU imbalance .* -([\d.]+)%", report) == [gain]
 
 
 def test_tables_name_what_is_shipped() -> None:

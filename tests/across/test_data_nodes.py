@@ -102,7 +102,7 @@ def test_a_command_that_causes_a_wait_names_the_replica_and_all_views_name_volum
     ("flags", "why"),
     [
         ("--constraint-add node.hostname==w2", "does not meet the constraints"),
-        ("--reserve-cpu 3", "has too little room"),
+        ("--reserve-cpu 3", "has too little free capacity"),
     ],
 )
 def test_an_update_that_the_node_refuses_warns_and_stops_nothing_until_a_node_is_named(crowded, flags, why):

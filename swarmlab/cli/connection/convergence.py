@@ -14,9 +14,7 @@ from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
 from swarmlab.formats.notation.errors import CommandError
 from swarmlab.formats.notation.terminal import printable
-from swarmlab.scheduling.facts.pending_causes import DATA_BLOCKED, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
-from swarmlab.scheduling.facts.task_states import has_finished, is_updating, waits_for_room
 
 #: Seconds between two polls.
 _PERIOD = 0.1
@@ -141,6 +139,8 @@ def _end(task: api.Task) -> str:
 
 
 async def _summary(client: Client, task: api.Task) -> str:
+    from swarmlab.scheduling.facts.pending_causes import waits_for_data
+
     try:
         explanation = await client.explain(task.id)
     except api.NotFound:  # Removed since the last poll.
@@ -152,6 +152,9 @@ async def _summary(client: Client, task: api.Task) -> str:
 
 async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.Task, ...]:
     """Return the tasks that wait for an operator: for their data, or in an update whose constraints no node meets."""
+    from swarmlab.scheduling.facts.pending_causes import DATA_BLOCKED, read_cause
+    from swarmlab.scheduling.facts.task_states import waits_for_room
+
     if not (pending := sorted(filter(waits_for_room, tasks), key=slot_name)):
         return ()
     from swarmlab.scheduling.facts.constraint import meets_constraints  # Slow imports.
@@ -191,6 +194,8 @@ async def service_converged(
         NotFound: The service was removed.
         CommandError: The update was paused or rolled back, or tasks ended that the restart policy does not replace.
     """
+    from swarmlab.scheduling.facts.task_states import has_finished, is_updating
+
     try:
         service = await client.get_service(service_id)
     except api.NotFound as error:

@@ -142,7 +142,7 @@ async def test_a_worker_joins_runs_tasks_and_leaves(tmp_path: Path) -> None:
                     await worker.list_nodes()
                 await worker.swarm_leave()
                 assert (await worker.node_process()).state is DaemonState.INACTIVE
-            left = ["docker.sock", "lock", "relay", "swarmlab.sock"]
+            left = ["docker.sock", "lock", "memberships.json", "relay", "swarmlab.sock"]
             assert sorted(path.name for path in (tmp_path / "w1").iterdir()) == left
             await swarm.until(lambda: state_of(swarm, node_id) is not NodeState.READY, "m1 noticed")
             await client.remove_service(service.id)
