@@ -107,15 +107,15 @@ class StepPlacer:
         group, *others = (view.register_group(each.to_group(self._snapshot)) for each in (batch, *followers))
         suitable = possible = view.capacity(group) > 0
         cpus, memory = group.reservation.nano_cpus, group.reservation.memory_bytes
-        wishes = [allowed_nodes(other, view.table) for other in others]
+        preferences = [allowed_nodes(other, view.table) for other in others]
         for other in others:
             cpus, memory = cpus + other.reservation.nano_cpus, memory + other.reservation.memory_bytes
-            wishes.append(
+            preferences.append(
                 (view.capacity(other) > 0) & (view.nodes.cpu_free >= cpus) & (view.nodes.memory_free >= memory)
             )
-        for wish in wishes:
-            if (suitable & wish).sum() >= group.count:
-                suitable = suitable & wish
+        for preference in preferences:
+            if (suitable & preference).sum() >= group.count:
+                suitable = suitable & preference
         return Refusals(read_only(possible & ~suitable), "unsuitable for a service with the same volume", plugin=DATA)
 
     def _place_surplus(self, stage: Stage, left: list[UnplacedTasks], volumes: dict[str, str]) -> list[UnplacedTasks]:
