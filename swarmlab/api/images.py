@@ -10,7 +10,7 @@ DOCKER_HUB = "docker.io"
 _ID = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _HUB_PREFIX = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 
-#: Image of the tasks of a simulated workload, which keeps no images.
+#: Image of a simulated task whose workload names none.
 NO_IMAGE = "workload"
 #: Label of a simulated service: the volumes that its image declares, separated by commas; or that the lookup failed.
 IMAGE_VOLUMES, UNKNOWN_VOLUMES = "swarmlab.image.volumes", "?"

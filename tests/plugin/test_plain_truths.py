@@ -118,7 +118,7 @@ def test_a_task_of_a_job_has_its_labels_and_its_kind_while_it_is_placed():
     tasks = [a_task(name, slot=0, service_annotations=api.Annotations(name="batch"), **fields) for name in "ab"]
     SchedulerHarness(NODES[:1], tasks, host=host)
     assert sorted(set(seen)) == [("ann", 0, "workload"), ("ann", 1, "workload")]
-    assert "a workload keeps none" in host.list_notes()[0][1]
+    assert "that the workload does not name" in host.list_notes()[0][1]
 
 
 def test_objects_outlive_their_round_and_grow_older():

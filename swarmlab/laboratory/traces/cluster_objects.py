@@ -60,11 +60,12 @@ def task_kind(
         max_replicas=1 if mode.is_global or group.host_ports else group.max_replicas,
         labels={**service.spec.annotations.labels, **({NODE_BOUND: "true"} if is_node_bound(service) else {})},
         service=not mode.is_job,
+        image=spec.container.image if spec.container else "",
     )
 
 
 def service_rules(spec: api.ServiceSpec) -> api.ServiceSpec:
-    """Return `TaskKind.rules`: the spec without commands, variables, and references to other objects."""
+    """Return `TaskKind.rules`: the spec without image, commands, variables, and references to other objects."""
     own = spec.task.container or api.ContainerSpec()
     check = own.healthcheck
     container = api.ContainerSpec(

@@ -36,6 +36,7 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "user": ("username", "userid", "organization"),
     "queue": ("queuename", "partition"),
     "priority": (),
+    "image": (),
     "min_size": ("minworkers",),
     "max_size": ("maxworkers",),
     "resize_cost": (),

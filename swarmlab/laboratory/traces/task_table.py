@@ -106,6 +106,7 @@ def read_tasks(
         # The nodes of a job are different ones.
         limits[(limits == 0) & (np.array(nodes) > 1) & (job != NO_JOB)] = 1
     columns = [table.texts("service"), names, sizes, nodes, constraints_of, limits.tolist(), labels_of]
+    columns.append(_read_images(table, columns, job))
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
@@ -123,11 +124,11 @@ def read_tasks(
     kinds: dict[tuple[Any, ...], int] = {}
     # A row becomes tasks of one kind, or of several if its job cannot be divided evenly.
     pieces: list[list[tuple[int, int]]] = []
-    for service, kind, size, parts, constraints, most, labels in different:
+    for service, kind, size, parts, constraints, most, labels, image in different:
         pieces.append([])
         for resources, tasks in split_job(size, parts, split).items():
             label = service or kind or _name(resources)
-            key = (label, resources, constraints, most, labels, bool(service))
+            key = (label, resources, constraints, most, labels, bool(service), image)
             pieces[-1].append((kinds.setdefault(key, len(kinds)), tasks))
     # Each row without a job and a batch number is a separate batch.
     batch = job
@@ -159,8 +160,9 @@ def read_tasks(
                 max_replicas=most,
                 labels=dict(labels),
                 service=is_service,
+                image=image,
             )
-            for label, resources, constraints, most, labels, is_service in kinds
+            for label, resources, constraints, most, labels, is_service, image in kinds
         ),
         at[rows],
         kind_of,
@@ -172,6 +174,30 @@ def read_tasks(
         jobs=jobs,
         job=job[rows],
     )
+
+
+def _read_images(table: TextTable, columns: Sequence[Sequence[Any]], job: NDArray[np.int32]) -> Sequence[str]:
+    """Return the image of each row. Replicas get the first one of their service, which two images would split.
+
+    `columns` have the other properties of kinds, from the service to the limit per node and the labels.
+    """
+    images = list(table.texts("image"))
+    if not any(images):
+        return images
+    services: dict[tuple[Any, ...], list[int]] = {}
+    for row, key in enumerate(zip(*columns, strict=True)):
+        service, kind, *others, most, labels = key
+        if (service or most or labels) and job[row] == NO_JOB and table.good[row]:
+            services.setdefault((service or kind, *others, most, labels), []).append(row)
+    replaced = 0
+    for rows in services.values():
+        first = next((images[row] for row in rows if images[row]), "")
+        for row in rows:
+            replaced += images[row] not in ("", first)
+            images[row] = first
+    if replaced:
+        table.remark(f"rows that get the first image of their service instead of their own: {replaced:,}")
+    return images
 
 
 def _rank_by_size(sizes: Sequence[api.Resources]) -> NDArray[np.int64]:

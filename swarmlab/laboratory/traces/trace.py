@@ -71,6 +71,8 @@ class TaskKind(api.Value, frozen=True, kw_only=True):
     #: True: the tasks are replicas of one service, which grows with each arrival and shrinks with each end.
     #: False: the tasks belong to no service.
     service: bool = False
+    #: Image of the container, or of a pod's first container; empty if the source names none.
+    image: str = ""
     #: What else decides where its tasks go and whether they move, such as the mode, preferences, ports and mounts.
     #: The fields above replace their parts of it.
     rules: api.ServiceSpec | None = None

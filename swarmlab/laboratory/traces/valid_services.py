@@ -8,6 +8,7 @@ A kind becomes a service if it has labels or a limit per node. A cluster refuses
 | a name from a table | `shop.web`, `my job`, a name of 100 letters | the same, and shorter |
 | names that differ only in case | `Web` and `web` | names with numbers |
 | a tiny reservation | 1 MiB | the smallest one |
+| an invalid image | `${IMAGE}`, `ko://app` | no image |
 """
 
 from collections.abc import Sequence
@@ -16,7 +17,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.validation import SERVICE_NAME, SERVICE_NAME_LENGTH
+from swarmlab.api.validation import SERVICE_NAME, SERVICE_NAME_LENGTH, check_image
 from swarmlab.laboratory.traces.trace import NO_JOB, STACK_SERVICES, Trace, is_service, join_names, with_note
 
 #: The smallest reservations of a service, other than 0.
@@ -24,12 +25,12 @@ _LEAST = api.Resources(10**6, 4 << 20)
 
 
 def with_valid_services(trace: Trace) -> Trace:
-    """Return the trace with valid names and reservations for its services, and a note for each kind of change."""
+    """Return the trace with valid names, images and reservations for its services, and notes about the changes."""
     if not any(map(is_service, trace.kinds)):
         return trace
     # Tasks of jobs have no service.
     places = [place for place in np.unique(trace.kind[trace.job == NO_JOB]).tolist() if is_service(trace.kinds[place])]
-    trace = _with_least_reservations(trace, places)
+    trace = _without_invalid_images(_with_least_reservations(trace, places), places)
     invalid = _find_invalid_names(trace, places)
     return _rename(trace, invalid) if invalid else trace
 
@@ -47,6 +48,19 @@ def _with_least_reservations(trace: Trace, places: Sequence[int]) -> Trace:
         return trace
     note = f"services whose reservations are raised to the least ones, 0.001 CPUs and 4 MiB: {join_names(raised)}"
     return with_note(replace(trace, kinds=tuple(kinds)), note)
+
+
+def _without_invalid_images(trace: Trace, places: Sequence[int]) -> Trace:
+    kinds, invalid = list(trace.kinds), []
+    for place in (place for place in places if kinds[place].image):
+        try:
+            check_image("image", kinds[place].image)
+        except api.InvalidSpec:
+            invalid.append(f"{kinds[place].image!r:.80} of {kinds[place].name}")
+            kinds[place] = replace(kinds[place], image="")
+    if not invalid:
+        return trace
+    return with_note(replace(trace, kinds=tuple(kinds)), f"invalid images are left out: {join_names(invalid)}")
 
 
 def _find_invalid_names(trace: Trace, places: Sequence[int]) -> list[int]:

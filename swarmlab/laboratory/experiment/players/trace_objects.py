@@ -83,6 +83,8 @@ def task_spec(kind: TaskKind) -> api.TaskSpec:
         except api.InvalidSpec as error:
             raise api.InvalidSpec(f"tasks of {kind.name}: {error}") from error
     task = kind.rules.task if kind.rules else api.TaskSpec(container=api.ContainerSpec(image=NO_IMAGE))
+    if kind.image:
+        task = replace(task, container=replace(task.container or api.ContainerSpec(), image=kind.image))
     return replace(
         task,
         resources=replace(task.resources or api.ResourceRequirements(), reservations=resources),

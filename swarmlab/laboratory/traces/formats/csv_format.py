@@ -195,8 +195,12 @@ def _tables(trace: Trace) -> dict[str, str]:
     if any(job.max_size for job in trace.jobs):
         job_columns += SIZE_COLUMNS
     job_columns += sorted({column for job in trace.jobs for column in detail_cells(job)}, key=DETAIL_COLUMNS.index)
+    task_columns, task_rows = (*TASKS, *job_columns), _task_rows(trace, job_columns)
+    if any(kind.image for kind in trace.kinds):
+        task_columns += ("image",)
+        task_rows = ((*row, trace.kinds[kind].image) for row, kind in zip(task_rows, trace.kind.tolist(), strict=True))
     for name, columns, rows in (
-        ("tasks.csv", (*TASKS, *job_columns), _task_rows(trace, job_columns)),
+        ("tasks.csv", task_columns, task_rows),
         ("machines.csv", MACHINES, _machine_rows(trace)),
         ("events.csv", EVENTS, _event_rows(trace)),
         (USAGE, USAGE_COLUMNS, to_usage_rows(trace)),

@@ -79,6 +79,8 @@ class _KindJson(_MachineJson, frozen=True, kw_only=True):
     constraints: tuple[str, ...] = ()
     max_replicas: _Count = 0
     service: bool = False
+    #: It needs no new version: earlier releases print a note if a plugin reads an image.
+    image: str = ""
     #: `TaskKind.rules` in Docker's JSON.
     spec: Mapping[str, Any] | None = None
 

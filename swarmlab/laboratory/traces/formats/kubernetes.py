@@ -294,6 +294,7 @@ class _Inventory:
             max_replicas=int(pod.owner.kind == "DaemonSet"),
             labels=labels,
             service=pod.owner.kind in REPLICATED,
+            image=spec.task.container.image if spec.task.container else "",
             rules=_GLOBAL if is_global else None,
         )
         return with_move_rules(kind, pod, spec.task, self._owners)

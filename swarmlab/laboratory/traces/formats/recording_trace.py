@@ -206,10 +206,10 @@ class _HistoryReader:
             self._records.append(MachineRecord(at, node.id, up, resources, {}))
 
     def _kind(self, task: api.Task, service: api.Service) -> int:
-        """Return the index of the task's kind. A service has one kind as long as its spec does not change."""
+        """Return the kind's index. A service keeps its kind, with the first image, until its rules change."""
         kind = task_kind(service, task.spec, self._labels)
         for number in self._kinds_of[service.id]:
-            if self._kinds[number] == kind:
+            if replace(self._kinds[number], image=kind.image) == kind:
                 return number
         self._kinds_of[service.id].append(len(self._kinds))
         self._kinds.append(kind)

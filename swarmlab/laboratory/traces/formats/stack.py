@@ -9,7 +9,10 @@ import yaml
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import NO_IMAGE, familiar_image
+from swarmlab.api.validation import check_image
 from swarmlab.formats.compose.docker_form import IMAGE_LABEL
+from swarmlab.formats.compose.interpolation import interpolate
 from swarmlab.formats.compose.service import NETWORKS_LABEL
 from swarmlab.formats.compose.stack_file import Stack, load_document, parse_stack, stack_name
 from swarmlab.formats.compose.yaml_document import Section
@@ -23,7 +26,7 @@ from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
 from swarmlab.scheduling.rebalancer.guards.rules import NODE_NETWORKS
 from swarmlab.settings import REFUSED_KEYS
 
-#: Keys of a service that no decision depends on. They may need files and variables that only a deployment has.
+#: Keys of a service that are not parsed. They may need files and variables that only a deployment has.
 _UNUSED_KEYS = {
     *("image", "build", "command", "entrypoint", "environment", "env_file", "label_file", "secrets", "configs"),
     *("credential_spec", "logging", "user", "hostname", "extra_hosts"),
@@ -85,13 +88,25 @@ def _without_unused_keys(root: Section) -> yaml.Node:
     keys = services.nodes()
     for key, item in services.entries():
         if not key.startswith("x-") or (item.is_mapping and "image" in item.section().nodes()):
-            image = yaml.ScalarNode("tag:yaml.org,2002:str", "image", item.node.start_mark, None)
+            texts = "image", _read_image(item.section())
+            name, image = (yaml.ScalarNode("tag:yaml.org,2002:str", text, item.node.start_mark, None) for text in texts)
             kept = [pair for own, pair in item.section().nodes().items() if own not in _UNUSED_KEYS]
-            pairs.append((keys[key][0], to_mapping(item.section(), [*kept, (image, image)])))
+            pairs.append((keys[key][0], to_mapping(item.section(), [*kept, (name, image)])))
     top = {key: pair for key, pair in root.nodes().items() if key not in ("secrets", "configs")}
     if "services" in top:
         top["services"] = top["services"][0], to_mapping(services, pairs)
     return to_mapping(root, top.values())
+
+
+def _read_image(service: Section) -> str:
+    """Return the image of a service; `NO_IMAGE` if it is built, or needs variables that only a deployment has."""
+    text = service["image"].node.value if service.get("image") else None
+    try:
+        image = interpolate(text, service.document.variables, lambda _: None) if isinstance(text, str) else ""
+        check_image("image", image)
+    except (ValueError, api.InvalidSpec):
+        return NO_IMAGE  # A plugin that reads it causes a note.
+    return image
 
 
 def _to_kind(spec: api.ServiceSpec, stack: Stack) -> TaskKind:
@@ -102,7 +117,8 @@ def _to_kind(spec: api.ServiceSpec, stack: Stack) -> TaskKind:
     if has_address and NODE_ADDRESS not in split_list(labels.get(MoveRules.ALLOW, "")):
         labels[MoveRules.POLICY] = "never"  # Simulated tasks have no networks from which the rules could see it.
     limit = spec.task.placement.max_replicas if spec.task.placement is not None else 0
-    return replace(kind, labels=labels, max_replicas=limit, rules=service_rules(spec))
+    image = "" if kind.image == NO_IMAGE else familiar_image(kind.image)
+    return replace(kind, image=image, labels=labels, max_replicas=limit, rules=service_rules(spec))
 
 
 READERS = {

@@ -85,7 +85,7 @@ def _read_name(task: Any) -> str:
 
 def _read_image(bound: Any) -> str:
     if (image := without_digest(bound._stored.image)) == NO_IMAGE:
-        record_remark(f"it reads an image, but a workload keeps none, so each is {NO_IMAGE!r}; use a label or the name")
+        record_remark(f"it reads an image that the workload does not name, and gets {NO_IMAGE!r}")
     return image
 
 
