@@ -7,6 +7,7 @@ from swarmlab.plugin import hookimpl
 #: {name: its module, or an object there}, imported at first use.
 PLUGINS = {
     "affinity": "affinity",
+    "calls": "calls:Calls",
     "cost": "cost",
     "decisions": "decisions:DECISIONS",
     "flapping": "flapping",

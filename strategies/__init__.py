@@ -28,6 +28,7 @@ STRATEGIES = {
     "optimal-moves": "optimal.optimal_moves:OptimalMoves",
     "random": "random_:Random",
     "rebalance": "rebalance:Rebalance",
+    "round-robin": "round_robin:RoundRobin",
     "spread": "spread:Spread",
     "usage-aware": "usage_aware:UsageAware",
 }

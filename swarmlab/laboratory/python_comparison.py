@@ -28,7 +28,7 @@ from swarmlab.laboratory.experiment.runs import (
 )
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import to_parameters
-from swarmlab.laboratory.reports.aim_text import verdict_lines
+from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
@@ -52,7 +52,7 @@ class ComparisonResult:
     verdict: str
     #: The sentences with which the report of `ab` begins.
     summary: str
-    #: For each candidate and metric: `arm`, and the fields of `effects` in the JSON of `ab`.
+    #: For each candidate, baseline and metric: `arm`, `baseline_arm`, and the fields of `effects` in the JSON of `ab`.
     rows: list[dict[str, Any]]
     #: For each run: `arm`, `seed`, and each metric.
     runs: list[dict[str, Any]]
@@ -68,7 +68,7 @@ def compare(
     workload: PathArgument = "",
     cluster: PathArgument = "",
     *,
-    baseline: StrategyArgument = "spread",
+    baseline: StrategyArgument | list[StrategyArgument] = "spread",
     candidate: StrategyArgument | list[StrategyArgument] | None = None,
     plugins: object = (),
     baseline_plugins: object = (),
@@ -86,7 +86,7 @@ def compare(
     gates: str | Iterable[str] = (),
     seeds: int | None = None,
     windows: int | None = None,
-    first_seed: int = 1,
+    first_seed: int | None = None,
     all_seeds: bool = False,
     floor: float = 0.01,
     confidence: float = 0.95,
@@ -119,12 +119,18 @@ def compare(
             queue=own.add_plugin(turn or queue or "", to_queue, QUEUE_PREFIX),
         )
 
-    first = create_arm("baseline", baseline, baseline_plugins, baseline_parameters, baseline_rebalance, baseline_queue)
+    rivals = baseline if isinstance(baseline, list | tuple) else [baseline]
+    if not rivals:
+        raise api.InvalidSpec("baseline is an empty list, wanted: at least one strategy")
+    baselines = [
+        create_arm("baseline", one, baseline_plugins, baseline_parameters, baseline_rebalance, baseline_queue)
+        for one in rivals
+    ]
     others = [
         create_arm("candidate", one, candidate_plugins, candidate_parameters, candidate_rebalance, candidate_queue)
-        for one in (candidate if isinstance(candidate, list | tuple) and candidate else [candidate or baseline])
+        for one in (candidate if isinstance(candidate, list | tuple) and candidate else [candidate or rivals[0]])
     ]
-    if not candidate and others == [first]:
+    if not candidate and others == baselines[:1]:
         raise api.InvalidSpec("nothing to compare, wanted: a candidate, candidate_plugins or another difference")
     setting = Run(
         workload=to_path_text(workload, "workload"),
@@ -147,9 +153,10 @@ def compare(
         windows=windows,
         first_seed=first_seed,
         all_seeds=all_seeds,
+        baseline_count=len(baselines),
     )
     plan = create_plan(
-        request, *prepare_arms([first, *others], common, setting.limits, [setting.workload], own.catalog)
+        request, *prepare_arms([*baselines, *others], common, setting.limits, [setting.workload], own.catalog)
     )
     trial = Trial(plan, own_chance=own.chance)
     report = trial.run(SerialBackend(partial(_run_job, own.catalog)))
@@ -179,12 +186,16 @@ def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
 
 def _to_result(report: TrialReport) -> ComparisonResult:
     lines = [report.replay.describe()] if report.replay else []
-    lines += verdict_lines(report)
+    lines += verdict_lines(report) + baseline_lines(report)
     failures = (f"{one.arm} failed at seed {one.seed}: {one.error}" for one in report.failures)
     return ComparisonResult(
         verdict=report.verdict,
         summary="\n".join([*lines, describe_conditions(report)]),
-        rows=[{"arm": one.candidate, **asdict(effect)} for one in report.comparisons for effect in one.effects],
+        rows=[
+            {"arm": one.candidate, **asdict(effect), "baseline_arm": one.baseline}
+            for one in report.all_comparisons
+            for effect in one.effects
+        ],
         runs=[{"arm": run.arm, "seed": run.seed, **run.metrics} for run in report.runs],
         notes=(*failures, *reader_notes(report)),
         winner=tuple(filter(None, winner_lines(report))),

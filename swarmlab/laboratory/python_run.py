@@ -7,7 +7,7 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.trial_folder import load_runs
-from swarmlab.laboratory.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run, RunResult, fill_seed, parse_preemption_cost
 from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
 from swarmlab.plugin.hosting.loading import Catalog
@@ -64,8 +64,8 @@ def run_workload(
     queue_name, queue_plugin = to_queue("" if queue is None else queue)
     specs, offers = name_plugins(plugins)
     run = Run(
-        workload=to_path_text(workload, "workload"),
-        cluster=to_path_text(cluster or "", "cluster"),
+        workload=fill_seed(to_path_text(workload, "workload"), seed),
+        cluster=fill_seed(to_path_text(cluster or "", "cluster"), seed),
         strategy=chosen if isinstance(chosen, str) else chosen.name,
         rebalance=moving if isinstance(moving, str) else moving.name,
         parameters=to_parameters(parameters),

@@ -9,7 +9,7 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WO
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
 from swarmlab.laboratory.experiment.measures import metric_info
-from swarmlab.laboratory.experiment.runs import Arm, RunResult
+from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.registry import MOVER
@@ -84,9 +84,9 @@ def _share_of_floor(effect: MetricChange) -> float:
 
 def _find_winners(report: TrialReport) -> dict[int, Arm]:
     """Return {place of a comparison: the arm that wins it}. The baseline wins only if it wins against all."""
-    baseline, *candidates = report.plan.arms
-    if all(comparison.verdict == WORSE for comparison in report.comparisons):
-        return {0: baseline}
+    candidates, rivals = report.plan.candidates, {comparison.baseline for comparison in report.comparisons}
+    if len(rivals) == 1 and all(comparison.verdict == WORSE for comparison in report.comparisons):
+        return {0: next(arm for arm in report.plan.baselines if arm.name in rivals)}
     return {
         place: candidates[place]
         for place, comparison in enumerate(report.comparisons)
@@ -95,15 +95,15 @@ def _find_winners(report: TrialReport) -> dict[int, Arm]:
 
 
 def _with_commands(report: TrialReport, trial: Trial, own: Catalog | None) -> TrialReport:
-    setting, winners = report.plan.setting, _find_winners(report)
+    seed, winners = report.plan.first_seed, _find_winners(report)
+    setting = replace(report.plan.setting, workload=fill_seed(report.plan.setting.workload, seed))
     runs = [run for arm in winners.values() for run in trial.outcomes(arm.name).values()]
     has_replicas = any(run.reasons and run.reasons.has_replicas for run in runs)
     if report.interrupted or not has_replicas or is_scenario(setting.workload):
         return report
     from swarmlab.laboratory.ab.cluster_commands import find_origin, write_commands  # Most comparisons can save this.
 
-    cluster = setting.cluster or report.plan.arms[0].cluster
-    seed = report.plan.first_seed
+    cluster = fill_seed(setting.cluster or report.plan.arms[0].cluster, seed)
     origin = find_origin(with_cluster(open_trace(setting.workload, seed, cluster=cluster), cluster, seed)[0])
     comparisons = list(report.comparisons)
     for place, arm in winners.items() if origin.clusters else ():

@@ -94,9 +94,12 @@ class ClusterCommands(api.Value, frozen=True, kw_only=True):
 
 
 class Comparison(api.Value, frozen=True, kw_only=True):
-    """Comparison of one candidate with the baseline."""
+    """Comparison of one candidate with one baseline."""
 
     candidate: str
+    baseline: str = ""
+    #: Its comparisons with further baselines. None of them has a worse verdict.
+    other_baselines: "tuple[Comparison, ...]" = ()
     #: Number of seeds with results of both arms.
     seeds: int
     #: Whether the decision logs are equal at all of these seeds.
@@ -145,6 +148,20 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     winner_commands: tuple[ClusterCommands, ...] = ()
 
     @property
+    def by_baseline(self) -> "list[Comparison]":
+        """The comparisons with all baselines, this one first."""
+        return [self, *self.other_baselines]
+
+    def with_names(self, names: Mapping[str, str]) -> "Comparison":
+        """Return a copy in which some arms have other names."""
+        return replace(
+            self,
+            candidate=names.get(self.candidate, self.candidate),
+            baseline=names.get(self.baseline, self.baseline),
+            other_baselines=tuple(one.with_names(names) for one in self.other_baselines),
+        )
+
+    @property
     def explanations(self) -> list[str]:
         """The sentences that say how the verdict came about."""
         difference = f"{self.first_difference} {self.overload_cause}".strip()
@@ -190,7 +207,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     def without_intervals(self) -> "Comparison":
         """Return a copy with the means and verdicts alone."""
         gates = tuple(gate.without_interval() for gate in self.gates)
-        return replace(self._with_changes(MetricChange.without_interval), gates=gates)
+        others = tuple(one.without_intervals() for one in self.other_baselines)
+        return replace(self._with_changes(MetricChange.without_interval), gates=gates, other_baselines=others)
 
     def without_gains(self) -> "Comparison":
         """Return a copy in which no metric is better, since gains may come from work that was left out."""
@@ -305,7 +323,7 @@ def compare_arms(
         planned: Planned number of pairs.
         rules: Judged metrics, gates and confidence.
         aims: What the baseline and the candidate declare.
-        candidates: Number of candidates with this baseline. They share the allowed error.
+        candidates: Number of pairs of a candidate and a baseline. They share the allowed error.
         identical: Whether the decision logs are equal.
         has_horizon: Whether the runs end at a set time, when any arm may have work left.
         waits: As `pairs`, with the mean wait of all jobs, then those of groups, whose intervals hold together.

@@ -9,6 +9,7 @@ Student's t with Bonferroni's correction takes its place.
 import math
 from collections.abc import Sequence
 from functools import cache
+from statistics import stdev
 
 import numpy as np
 from numpy.typing import NDArray
@@ -185,11 +186,16 @@ def _fieller_interval(
     return low, high
 
 
+def margin_of_error(values: Sequence[float], error: float) -> float:
+    """Return half the width of Student's interval of the mean of two or more values."""
+    return _student(error, len(values) - 1) * stdev(values) / math.sqrt(len(values))
+
+
 def mean_interval(values: Sequence[float]) -> tuple[float, float] | None:
     """Return Student's 95 % interval of the mean, with three decimals; None for fewer than two values."""
     if len(values) < 2:
         return None
-    mean, half = np.mean(values), _student(0.05, len(values) - 1) * np.std(values, ddof=1) / math.sqrt(len(values))
+    mean, half = np.mean(values), margin_of_error(values, 0.05)
     return round(float(mean - half), 3), round(float(mean + half), 3)
 
 

@@ -10,11 +10,12 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
+from swarmlab.laboratory.ab.instances import find_instances, to_first_instance
 from swarmlab.laboratory.ab.regression import is_later_version
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
-from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, Arm, CandidateLimits, Run, name_arms
+from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, SEED, Arm, CandidateLimits, Run, name_arms
 from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.sources import as_pool, is_recorded, open_machines, window_length
@@ -91,6 +92,7 @@ class TrialRequest(api.Value, frozen=True, kw_only=True):
     first_seed: int | None
     all_seeds: bool
     accepts_metrics: bool = False
+    baseline_count: int = 1
 
 
 def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[ArmTraits]) -> TrialPlan:
@@ -105,9 +107,19 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
                 setting = replace(setting, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
     elif not setting.cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         # Also for an arm without a queue, so that all have the same machines.
-        setting = replace(setting, workload=as_pool(setting.workload))
-    workload, cluster = setting.workload, setting.cluster
-    _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
+        setting = replace(setting, workload=_as_pool(setting.workload))
+    texts = [setting.workload, *(arm.cluster or setting.cluster for arm in arms)]
+    if request.windows and any(SEED in text for text in texts):
+        raise ConflictingSettings(f"--windows and {SEED} cannot be combined: a seed has either a window or a file")
+    workload, cluster = to_first_instance(setting.workload), setting.cluster
+    is_generated = SEED not in setting.workload and not is_recorded(workload)
+    instances = find_instances(texts, request.first_seed, request.seeds, may_repeat=is_generated)
+    has_instances = bool(instances and instances.is_varied)
+    if instances:
+        request = replace(request, first_seed=instances.seeds[0], seeds=len(instances.seeds))
+        if len(instances.seeds) > 1 and not has_instances:
+            notes.append(f"The files of all {len(instances.seeds)} seeds are identical, so they count as one instance")
+    _check_sites([to_first_instance(arm.cluster or cluster) for arm in arms if arm.is_site_model])
     if request.windows and not is_recorded(workload):
         raise ConflictingSettings("--windows needs a --workload with recorded tasks; for others, use --seeds")
     rules = ComparisonRules(
@@ -120,6 +132,8 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
     return TrialPlan(
         arms=arms,
+        baseline_count=request.baseline_count,
+        has_instances=has_instances,
         setting=setting,
         measure_owners=owners,
         accepts_metrics=request.accepts_metrics,
@@ -128,18 +142,25 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         first_seed=1 if request.first_seed is None else request.first_seed,
         rules=rules,
         notes=tuple(notes),
-        # The first windows are no random sample of a trace.
-        early=not request.all_seeds and not request.windows,
+        # The first windows or files are no random sample.
+        early=not (request.all_seeds or request.windows or has_instances),
         window=window_length(workload, request.windows, cluster) if request.windows else api.Duration(0),
-        same_tasks=not request.windows and is_recorded(workload),
+        same_tasks=not (request.windows or has_instances or is_generated) and is_recorded(workload),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
         is_about_power=_is_about_power(arms, traits),
         placing_alike=tuple(
             arm.name
-            for arm, own in zip(arms[1:], traits[1:], strict=True)
+            for arm, own in [*zip(arms, traits, strict=True)][request.baseline_count :]
             if own.placing and own.placing == traits[0].placing
         ),
     )
+
+
+def _as_pool(workload: str) -> str:
+    """Return `as_pool` of a workload that may have `{seed}`, whose format only an instance shows."""
+    example = to_first_instance(workload)
+    is_log = example != workload and as_pool(example) != example
+    return as_pool(f"swf:{workload.removeprefix('swf:')}" if is_log else workload)
 
 
 def _with_default_workload(request: TrialRequest, arms: Sequence[Arm], traits: Sequence[ArmTraits]) -> Run:
@@ -210,7 +231,7 @@ def prepare_arms(
     `versions` has the commit of each `ref`.
     """
     for cluster in dict.fromkeys(arm.cluster for arm in arms if arm.cluster):
-        open_machines(cluster)  # Raises its error before any run.
+        open_machines(to_first_instance(cluster))  # Raises its error before any run.
     traits = [
         _load_traits(_without_other_queues(arm, arms, common), limits, catalog, (versions or {}).get(arm.ref))
         for arm in arms
@@ -222,7 +243,7 @@ def prepare_arms(
         {spec: name for own in traits for spec, name in own.names.items()},
     )
     arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
-    _check_move_settings(arms, traits, common, workloads)
+    _check_move_settings(arms, traits, common, [*map(to_first_instance, workloads)])
     return arms, traits
 
 

@@ -1,6 +1,6 @@
 """Runs a comparison of arms, from the first seed to the verdict."""
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Literal
 
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.ab.aims import require_known_aims
+from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compare_arms
@@ -43,14 +44,17 @@ from swarmlab.plugin.hosting.registry import MOVER
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
 
+MORE_INSTANCES = "Give one file for each seed, as in app-{seed}.csv, or cut a long trace with --windows N."
 _FAR_OFF = "the replay is far from the log"
 
 
 class TrialPlan(api.Value, frozen=True, kw_only=True):
     """Arms, seeds and rules of a comparison. Equal plans give equal reports on every backend."""
 
-    #: The baseline, then the candidates, with names from `name_arms`.
+    #: The baselines, then the candidates, with names from `name_arms`.
     arms: tuple[Arm, ...]
+    #: An assumed objective is that of the first baseline.
+    baseline_count: int = 1
     #: Cluster, workload, warm-up and horizon of all runs. Its strategy and seed are not used.
     setting: Run
     seeds: int = 30
@@ -63,11 +67,13 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
     #: the result varies with the workload. See `has_intervals`.
     same_tasks: bool = False
+    #: Each seed reads other files.
+    has_instances: bool = False
     #: Arms that can move running tasks.
     rebalancing_arms: tuple[str, ...] = ()
     #: Sentences about the workload, for the report.
     notes: tuple[str, ...] = ()
-    #: Candidates that have the baseline's code and settings for all but moves.
+    #: Candidates that have the first baseline's code and settings for all but moves.
     placing_alike: tuple[str, ...] = ()
     #: Whether a candidate adds to the baseline's strategy that it switches machines off.
     is_about_power: bool = False
@@ -79,6 +85,22 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     accepts_metrics: bool = False
     #: Whether the baseline has plugins or a strategy without an aim, which the objective of `spread` need not fit.
     needs_objective: bool = False
+
+    @property
+    def baselines(self) -> tuple[Arm, ...]:
+        return self.arms[: self.baseline_count]
+
+    @property
+    def candidates(self) -> tuple[Arm, ...]:
+        return self.arms[self.baseline_count :]
+
+    @property
+    def pair_count(self) -> int:
+        """The number of comparisons, which share the allowed error."""
+        return self.baseline_count * len(self.candidates)
+
+    def is_baseline(self, name: str) -> bool:
+        return any(arm.name == name for arm in self.baselines)
 
     @property
     def has_intervals(self) -> bool:
@@ -114,11 +136,6 @@ class SeedMetrics(api.Value, frozen=True, kw_only=True):
     failed_estimates: tuple[str, ...] = ()
 
 
-def worst_verdict(verdicts: Iterable[str]) -> str:
-    """Return the verdict that counts for several candidates or workloads."""
-    return min(verdicts, key=(WORSE, INCONCLUSIVE, SAME, BETTER).index)
-
-
 class TrialReport(api.Value, frozen=True, kw_only=True):
     """Result of a comparison."""
 
@@ -127,6 +144,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     verdict: str
     #: In a question about a site whose log has waits.
     replay: ReplayGap | None = None
+    #: One for each candidate, with the baseline that decides its verdict.
     comparisons: tuple[Comparison, ...]
     failures: tuple[FailedSeed, ...] = ()
     #: The successful runs, by arm and seed.
@@ -143,6 +161,11 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     command: str = ""
     version: str = ""
 
+    @property
+    def all_comparisons(self) -> list[Comparison]:
+        """One for each candidate and baseline."""
+        return [one for comparison in self.comparisons for one in comparison.by_baseline]
+
     def for_readers(self) -> "TrialReport":
         """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""
         report, plan = self.without_misleading_intervals(), self.plan
@@ -151,7 +174,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
         return replace(
             report,
             plan=replace(plan, arms=arms, rebalancing_arms=tuple(labels[arm] for arm in plan.rebalancing_arms)),
-            comparisons=tuple(replace(one, candidate=labels[one.candidate]) for one in report.comparisons),
+            comparisons=tuple(one.with_names(labels) for one in report.comparisons),
             failures=tuple(replace(one, arm=labels[one.arm]) for one in report.failures),
             runs=tuple(replace(one, arm=labels[one.arm]) for one in report.runs),
         )
@@ -182,14 +205,14 @@ class Trial:
             plan: What to run.
             versions: {arm: version} for arms that run other code.
             samples: The runs of the first seed record their samples.
-            scene: Those of the baseline and the first candidate record their scene.
+            scene: Those of the baselines and the first candidate record their scene.
             on_result: Called with the arm and the whole result of each successful run.
             own_chance: As `own` of `find_chance`.
         """
         self._own_chance = own_chance
-        self._differences = DifferenceFinder(plan.arms)
+        self._differences = _create_finders(plan)
         self._samples, self._on_result = samples, on_result
-        self._scene_arms = [arm.name for arm in plan.arms[:2] if scene and not arm.ref]
+        self._scene_arms = [arm.name for arm in (*plan.baselines, plan.candidates[0]) if scene and not arm.ref]
         self.plan = plan
         self._versions = dict(versions or {})
         self._arms = {arm.name: arm for arm in plan.arms}
@@ -229,9 +252,9 @@ class Trial:
             for count in interim_looks(plan.seeds, early=plan.early):
                 for job, result in self._run_seeds(range(plan.first_seed, plan.first_seed + count), backend):
                     self._check(job.arm, result)
-                    self._differences.add(
-                        job.arm, job.run.seed, result.reasons if isinstance(result, RunResult) else None
-                    )
+                    for baseline, finder in self._differences.items():
+                        if job.arm == baseline or not plan.is_baseline(job.arm):
+                            finder.add(job.arm, job.run.seed, result.reasons if isinstance(result, RunResult) else None)
                     if isinstance(result, RunResult) and result.jobs and is_about_site(plan.arms):
                         self._waits[job.arm][job.run.seed] = summarize_waits(result)
                     if isinstance(result, RunResult) and self._on_result is not None:
@@ -242,7 +265,7 @@ class Trial:
                         break
                 self._analyses.append(count)
                 report = self.report()
-                if not self._can_compare() or all(map(self._is_final, report.comparisons)):
+                if not self._can_compare() or all(map(self._is_final, report.all_comparisons)):
                     break
         except KeyboardInterrupt:
             self._interrupted = True
@@ -254,10 +277,7 @@ class Trial:
         yield from self._runs.run(seeds, backend)
         found = find_stateful({arm: self.outcomes(arm) for arm in self._arms}, self.plan.measure_owners)
         if not found.issubset(self._stateful):
-            self._stateful, self._differences = (
-                tuple(sorted(found.union(self._stateful))),
-                DifferenceFinder(self.plan.arms),
-            )
+            self._stateful, self._differences = tuple(sorted(found.union(self._stateful))), _create_finders(self.plan)
             for arm, results in self.results.items():
                 for seed in self.outcomes(arm):
                     del results[seed]
@@ -269,7 +289,7 @@ class Trial:
         if not all(version.knows_start for version in self._versions.values()):
             return "empty"
         movers = {*plan.rebalancing_arms, *(arm.name for arm in plan.arms if arm.ref and _names_a_mover(arm))}
-        is_about_moves = movers - {plan.arms[0].name} or (movers and plan.placing_alike)
+        is_about_moves = movers - {arm.name for arm in plan.baselines} or (movers and plan.placing_alike)
         return "input" if is_about_moves or plan.is_about_power else "events"
 
     def _without_unused_rows(self, result: RunResult) -> RunResult:
@@ -290,7 +310,7 @@ class Trial:
             return True
         if comparison.basis == UNJUDGED or (comparison.verdict == SAME and comparison.cannot_differ):
             return True
-        return not comparison.seeds or bool(self._chance(comparison.candidate))
+        return not comparison.seeds or bool(self._chance(comparison.baseline, comparison.candidate))
 
     def _explain_equality(self, candidate: Arm, runs: RunPairs) -> str:
         """Return why a candidate that has made the baseline's decisions must do so at every seed; or nothing."""
@@ -302,17 +322,17 @@ class Trial:
             return "they differ only in their moves, and the workload has no services, whose replicas alone can move"
         return ""
 
-    def _chance(self, candidate: str) -> str:
+    def _chance(self, baseline: str, candidate: str) -> str:
         """Return how the candidate or the baseline uses chance, if all seeds run the same tasks; otherwise nothing."""
-        for arm in (candidate, self.plan.arms[0].name) if self.plan.same_tasks else ():
+        for arm in (candidate, baseline) if self.plan.same_tasks else ():
             if source := find_chance(self._create_job(arm, self.plan.first_seed).run, self._own_chance):
                 return f"{self._arms[arm].label} uses chance ({source})"
         return ""
 
     def _can_compare(self) -> bool:
-        """Return whether the baseline and a candidate still run."""
-        baseline, *candidates = (arm not in self._runs.ended for arm in self._arms)
-        return baseline and any(candidates)
+        """Return whether all baselines and a candidate still run."""
+        ended = self._runs.ended
+        return not any(map(self.plan.is_baseline, ended)) and len(ended) < len(self.plan.candidates)
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
@@ -324,7 +344,7 @@ class Trial:
     def _check(self, arm: str, result: RunResult | FailedRun) -> None:
         """Raise `InvalidSpec` at the first run if a metric does not exist, or if the run fails at every seed."""
         if isinstance(result, RunResult):
-            if result.metrics.get("unfinished") and arm != self.plan.arms[0].name:
+            if result.metrics.get("unfinished") and not self.plan.is_baseline(arm):
                 return  # It may lack a metric because of its undone work; `compare_arms` decides.
             for name in self.plan.rules.named_metrics:
                 if name in self._stateful and name not in result.metrics:
@@ -339,9 +359,11 @@ class Trial:
     def report(self) -> TrialReport:
         """Return the report for the results so far."""
         plan = self.plan
-        baseline, *candidates = plan.arms
-        replay = measure_gap([waits for _, waits in sorted(self._waits[baseline.name].items())])
-        comparisons = tuple(self._compare(baseline, arm, len(candidates), replay) for arm in candidates)
+        replay = measure_gap([waits for _, waits in sorted(self._waits[plan.arms[0].name].items())])
+        comparisons = tuple(
+            join_baselines([self._compare(baseline, arm, replay) for baseline in plan.baselines])
+            for arm in plan.candidates
+        )
         seeds = {seed for results in self.results.values() for seed in results}
         if self._interrupted:
             seeds.intersection_update(*(self.results[arm] for arm in self._arms if arm not in self._runs.ended))
@@ -409,13 +431,15 @@ class Trial:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
         return self._runs.successes(arm)
 
-    def _compare(self, baseline: Arm, candidate: Arm, candidates: int, replay: ReplayGap | None) -> Comparison:
+    def _compare(self, baseline: Arm, candidate: Arm, replay: ReplayGap | None) -> Comparison:
         pairs = self._runs.pairs(baseline.name, candidate.name)
         runs, rules = list(pairs.values()), self.plan.rules
         _require_places(runs)
         if runs:
             rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
-        aims, is_version = _read_aims(baseline, candidate, runs), is_later_version(baseline, candidate)
+        # A candidate has the same objective against all baselines.
+        first, is_version = self.plan.arms[0], is_later_version(baseline, candidate)
+        aims = _read_aims(first, candidate, [*self._runs.pairs(first.name, candidate.name).values()] or runs)
         if is_version and not self.plan.accepts_metrics:
             aims = aims[0], aims[0]
         comparison = compare_arms(
@@ -425,17 +449,17 @@ class Trial:
             planned=self.plan.seeds,
             rules=rules,
             aims=aims,
-            candidates=candidates,
+            candidates=self.plan.pair_count,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
             waits=list(
                 zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
             ),
         )
-        if comparison.identical:
+        if comparison.identical and baseline is first:
             comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
-        doubts = list(self._describe_doubts(candidate, runs, is_identical=comparison.identical))
+        doubts = list(self._describe_doubts(baseline, candidate, runs, is_identical=comparison.identical))
         # Tasks without any size fit on one node.
         packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
         needs_load = not is_version and not any(effect.is_own for effect in comparison.judged)
@@ -454,7 +478,7 @@ class Trial:
         if is_version and runs:
             needs, accepts = self.plan.needs_objective, self.plan.accepts_metrics
             comparison = judge_version(comparison, runs, self._stateful, needs_objective=needs, is_accepted=accepts)
-        if overruled := self._overrule(candidate.name, comparison):
+        if overruled := self._overrule(baseline.name, candidate.name, comparison):
             comparison = overruled
         elif comparison.basis == UNJUDGED:
             comparison = replace(comparison, summary=describe_objection(comparison, baseline.label, ""))
@@ -466,15 +490,15 @@ class Trial:
         return replace(
             with_aim_summary(comparison),
             candidate=candidate.name,  # Only the sentences have its title.
+            baseline=baseline.name,
             possible_loss=describe_possible_loss(comparison) if self.plan.has_intervals else "",
-            first_difference=self._differences.describe(candidate.name),
+            first_difference=self._differences[baseline.name].describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),
         )
 
-    def _describe_doubts(self, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:
+    def _describe_doubts(self, baseline: Arm, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:
         """Yield a clause for each thing that weakens the comparison itself."""
-        baseline = self.plan.arms[0]
         models = [arm.label for arm in (baseline, candidate) if arm.is_site_model]
         if len(models) == 2 and runs and (clause := describe_blind_spot(*runs[0], is_identical=is_identical)):
             yield clause
@@ -486,9 +510,9 @@ class Trial:
             yield f"the site's limits held back jobs only under {models[0]}"
         yield from describe_setting(runs)
 
-    def _overrule(self, candidate: str, comparison: Comparison) -> Comparison | None:
+    def _overrule(self, baseline: str, candidate: str, comparison: Comparison) -> Comparison | None:
         """Return the comparison with another verdict, if failed runs or chance make that of the metrics void."""
-        baseline, advice = self.plan.arms[0].name, ""
+        advice = ""
         failures = [
             result
             for seed, result in self.results[candidate].items()
@@ -499,12 +523,12 @@ class Trial:
             comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason, basis="")
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None
-        elif not comparison.identical and (chance := self._chance(candidate)):
+        elif not comparison.identical and (chance := self._chance(baseline, candidate)):
             fails = comparison.verdict == WORSE or comparison.basis == UNJUDGED
             comparison = comparison.without_verdicts(f"{chance}, and may be lucky or unlucky on one trace")
             if fails and is_later_version(self._arms[baseline], self._arms[candidate]):
                 comparison = replace(comparison, basis=UNJUDGED)
-            advice = " --windows N compares on N parts of the trace."
+            advice = f" {MORE_INSTANCES}"
         elif failures and comparison.verdict != WORSE:
             reason = f"it failed at {len(failures)} of {len(failures) + comparison.seeds} seeds"
             comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason, basis="")
@@ -516,6 +540,10 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
+
+
+def _create_finders(plan: TrialPlan) -> dict[str, DifferenceFinder]:
+    return {baseline.name: DifferenceFinder([baseline, *plan.candidates]) for baseline in plan.baselines}
 
 
 def _names_a_mover(arm: Arm) -> bool:

@@ -27,9 +27,12 @@ class CustomMetrics:
         #: {host: {second of a sample: its values}}
         self._samples: dict[HookCalls, dict[float, Mapping[str, float]]] = {host: {} for host in hosts}
         self._errors: dict[HookCalls, str] = {}
+        #: The error of the last sample, if a plugin has missed a service. That may still arrive.
+        self._unresolved: api.PluginError | None = None
 
     def sample(self, at: float) -> None:
         """Call the hooks. One that fails on a cluster without tasks, as a share of them does, has no value then."""
+        self._unresolved = None
         for host, samples in self._samples.items():
             if host in self._errors:
                 continue
@@ -37,6 +40,9 @@ class CustomMetrics:
             try:
                 samples[at] = host.sample_measures(view)
             except api.PluginError as error:
+                if isinstance(error.__cause__, api.NotFound):
+                    self._unresolved, samples[at] = error, {}
+                    continue
                 has_tasks = view.nodes.tasks[view.nodes.ready].any()
                 if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):
                     raise
@@ -49,8 +55,10 @@ class CustomMetrics:
         """Return the result with the series of each metric, and with its mean over the samples that have it.
 
         Raises:
-            PluginError: One has the name of another metric.
+            PluginError: One has the name of another metric, or a service that it needs has never arrived.
         """
+        if self._unresolved is not None and result.done == 1:
+            raise self._unresolved
         run, metrics, series, notes = result.run, dict(result.metrics), dict(result.series), list(result.notes)
         own = dict.fromkeys(self._own.measure_names.plugins, self._own)
         copied = {name: host for host in self._copies for name in host.measure_names.plugins}

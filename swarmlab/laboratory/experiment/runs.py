@@ -60,6 +60,15 @@ FailureStatus = Literal["failed", "refused", "too-slow", "too-large"]
 WITHOUT_ESTIMATES = ("wait_seconds_mean",)
 
 
+#: In a workload or cluster, it stands for the seed of the run.
+SEED = "{seed}"
+
+
+def fill_seed(text: str, seed: int) -> str:
+    """Return the workload or cluster of one seed."""
+    return text.replace(SEED, str(seed))
+
+
 class Run(api.Value, frozen=True, kw_only=True):
     """Settings of a run. Equal settings give equal results in every process and Python version."""
 
@@ -355,7 +364,8 @@ class Arm(api.Value, frozen=True, kw_only=True):
         """Return the run of this arm. All that it does not have itself comes from `setting`."""
         return replace(
             setting,
-            cluster=self.cluster or setting.cluster,
+            workload=fill_seed(setting.workload, seed),
+            cluster=fill_seed(self.cluster or setting.cluster, seed),
             strategy=self.strategy,
             rebalance=self.rebalance,
             parameters=self.parameters,

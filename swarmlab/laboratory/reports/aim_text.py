@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from swarmlab.laboratory.ab.baselines import describe_standing, describe_strongest
 from swarmlab.laboratory.ab.summary import join_texts, summary_lines
 from swarmlab.laboratory.ab.trial import TrialReport
 
@@ -22,6 +23,12 @@ def verdict_lines(report: TrialReport) -> list[str]:
         return summary_lines(report.comparisons[0])
     lines = [line for comparison in without_aims(report).comparisons for line in summary_lines(comparison)]
     return lines + aim_lines([report])
+
+
+def baseline_lines(report: TrialReport) -> list[str]:
+    """Return the strongest of several baselines, and each candidate's verdicts against them."""
+    several = [one for one in report.comparisons if one.other_baselines]
+    return [*filter(None, dict.fromkeys(map(describe_strongest, several))), *map(describe_standing, several)]
 
 
 def detail_lines(report: TrialReport) -> list[str]:

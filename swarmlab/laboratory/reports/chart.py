@@ -16,8 +16,8 @@ INK, FAINT = "#22272e", "#b3bac4"
 #: Colours of the arms, baseline first. They are safe for colour blindness, in light and dark mode.
 ARMS = ("#7a869a", "#e0701a", "#1a9e96", "#9067d9", "#d1487a", "#8a9a1a")
 
-#: Kinds of lines and of points, as matplotlib names them; "area" is a translucent polygon.
-MarkStyle = Literal["-", "--", "-.", ":", "o", "<", ">", "area"]
+#: Kinds of lines and of points, as matplotlib names them; "area" is a translucent polygon, "bar" an opaque one.
+MarkStyle = Literal["-", "--", "-.", ":", "o", "<", ">", "area", "bar"]
 #: Styles of lines, for print without colours.
 LINE_STYLES: tuple[MarkStyle, ...] = ("-", "--", "-.", ":")
 
@@ -32,6 +32,8 @@ class ChartMark(NamedTuple):
     #: Its entry in the legend; empty: none.
     label: str = ""
     width: float = 1.6
+    #: In files, the symbol at each point of a line, as matplotlib names it.
+    symbol: str = ""
 
 
 class ChartAxis(NamedTuple):
@@ -62,6 +64,8 @@ class ChartGrid(NamedTuple):
     row_height: float
     columns: int = 1
     width: float = 9.0
+    #: In files, the legend is below the chart, not beside it.
+    is_narrow: bool = False
 
     @property
     def rows(self) -> int:

@@ -70,6 +70,8 @@ def _mark(mark: ChartMark) -> str:
     path = f"M{' '.join(points)}" if points else ""
     if mark.style == "area":
         return f'<path d="{path}" fill="{colour}" opacity=".15"/>'
+    if mark.style == "bar":
+        return f'<path d="{path}" fill="{colour}"/>'
     stroke = f'stroke="{colour}" stroke-width="{mark.width}" stroke-dasharray="{_DASHES[mark.style]}"'
     return f'<path d="{path}" fill="none" stroke-linejoin="round" {stroke}/>'
 

@@ -15,9 +15,11 @@ from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, withou
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_svg
 from swarmlab.laboratory.reports.gantt import gantt_html
+from swarmlab.laboratory.reports.mean_charts import bar_chart, describe_means
 from swarmlab.laboratory.reports.overview import ReportOverview, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
+    comparison_heading,
     describe_arm,
     describe_conditions,
     format_change,
@@ -25,6 +27,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_recorded,
     largest_groups,
     list_winner_commands,
+    name_baselines,
     reader_notes,
 )
 from swarmlab.laboratory.reports.sweep_charts import sweep_curves
@@ -34,6 +37,8 @@ if TYPE_CHECKING:
 
 #: Number of arms with a Gantt chart.
 _MOST_CHARTS = 4
+#: Number of metrics with a bar chart.
+_MOST_BARS = 3
 _FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
 _STYLE = """
 :root { color-scheme: light dark; --ink: #22272e; --faint: #b3bac4; --paper: #ffffff; --card: #f5f6f8;
@@ -109,13 +114,13 @@ def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
     rows = "".join(
         f"<tr><td class=name>{escape(row.title)}"
         + "".join(
-            f"<td><b>{cell.value}</b> {_verdict_html(cell.verdict)}<br><span class=note>{cell.change}</span>"
+            f"<td><b>{cell.value}</b> {_verdict_html(cell.verdict)}<br><span class=note>{escape(cell.change)}</span>"
             for cell in row.cells
         )
         for row in overview.rows
     )
     # With several candidates, the worst verdict would hide the winners.
-    word = f": {_verdict_html(verdict)}" if len(overview.arms) == 2 else ""
+    word = f": {_verdict_html(verdict)}" if not overview.has_several_candidates else ""
     return [
         f"<h1>{escape(title)}{word}</h1>",
         f"<p>{'<br>'.join(map(escape, overview.headline))}</p>",
@@ -134,7 +139,7 @@ def jobs_html(runs: Mapping[str, RunResult]) -> str:
 
 def _title(report: TrialReport) -> str:
     names = [comparison.candidate for comparison in report.comparisons]
-    return f"{f'{len(names)} candidates' if len(names) > 2 else ' and '.join(names)} against {report.plan.arms[0].name}"
+    return f"{f'{len(names)} candidates' if len(names) > 2 else ' and '.join(names)} against {name_baselines(report)}"
 
 
 def _sweep_curves(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
@@ -176,7 +181,7 @@ def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], 
         *(f"<p>{escape(line)}</p>" for line in detail_lines(report)),
         f"<p><code>{escape(describe_conditions(report))}</code></p>",
         *(_waits(report, comparison) for comparison in report.comparisons if comparison.waits),
-        *(_section(report, comparison, outcomes) for comparison in report.comparisons),
+        *(_section(report, comparison, outcomes) for comparison in report.all_comparisons),
         *bottom,
         _failures(report),
         _about(report),
@@ -196,6 +201,12 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
     firsts = {arm: found[0] for arm, found in runs.items()}
     example = next(iter(firsts.values()))
     deciding = run_charts.deciding_panels(report.comparisons, example)
+    # A single batch has only level lines.
+    deciding = [
+        one for one in deciding if any(len(set(run.series.get(one.series[0], ()))) > 1 for run in firsts.values())
+    ]
+    metrics = dict.fromkeys(name for one in report.comparisons for name in one.deciding_metrics)
+    bars = [bar_chart(report, name) for name in metrics if all(name not in one.series for one in deciding)][:_MOST_BARS]
     lines = "Lines are means over the seeds, bands show minimum and maximum."
     nodes = f"At seed {min(one.run.seed for one in firsts.values())}. Of large clusters, only some nodes."
 
@@ -203,6 +214,7 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
         return f"<h2>{title}</h2><p class=note>{note}</p>{_plot(grid)}" if grid.charts else ""
 
     top = [
+        section("Mean of each arm", describe_means(report), ChartGrid(bars, 0.8 + 0.25 * len(report.plan.arms))),
         section("What decided", lines, run_charts.over_time_charts(runs, deciding)),
         section("Usage of each node", f"CPU or memory, whichever is fuller. {nodes}", run_charts.usage_charts(firsts)),
     ]
@@ -238,16 +250,15 @@ def _picture(scene: "Scene | str") -> str:
 
 
 def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str, Mapping[int, RunResult]]) -> str:
-    baseline = report.plan.arms[0].name
     parts = []
-    if len(report.comparisons) > 1:
-        parts.append(f"<h2>{escape(comparison.candidate)}: {_verdict_html(comparison.verdict)}</h2>")
+    if report.plan.pair_count > 1:
+        parts.append(f"<h2>{escape(comparison_heading(comparison))}: {_verdict_html(comparison.verdict)}</h2>")
     if comparison.judged:
         parts.append(_table(comparison.judged))
     if comparison.others:
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
     if comparison.seeds:
-        both = {arm: outcomes[arm] for arm in (baseline, comparison.candidate)}
+        both = {arm: outcomes[arm] for arm in (comparison.baseline, comparison.candidate)}
         parts += [
             "<h3>Changes and their intervals</h3><p class=note>Metrics with * are not judged.</p>",
             _plot(run_charts.change_chart(comparison)),

@@ -1,4 +1,4 @@
-"""JUnit XML report: a suite for each candidate, a test for each judged metric or gate."""
+"""JUnit XML report: a suite for each candidate and baseline, a test for each judged metric or gate."""
 
 import re
 from collections.abc import Sequence
@@ -30,10 +30,10 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
     workloads = workloads or [report.plan.setting.workload for report in reports]
     aims = " ".join(aim_lines([report.for_readers() for report in reports], workloads))
     root = Element("testsuites", name="swarmlab ab")
-    for report, comparison in [(one, each) for one in reports for each in one.comparisons]:
+    for report, comparison in [(one, each) for one in reports for each in one.all_comparisons]:
         setting = report.plan.setting
         where = f" on {setting.workload} {setting.cluster}".rstrip() if len(reports) > 1 else ""
-        suite = SubElement(root, "testsuite", name=_clean(comparison_heading(report, comparison) + where))
+        suite = SubElement(root, "testsuite", name=_clean(comparison_heading(comparison) + where))
         properties = SubElement(suite, "properties")
         if report.replay is not None:
             SubElement(properties, "property", name="replay", value=report.replay.describe())
@@ -45,13 +45,14 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
         for wait in comparison.waits:
             SubElement(properties, "property", name=_clean(to_metric_name(wait.metric)), value=_describe(wait))
         _cases(suite, comparison)
-        arms = (report.plan.arms[0].name, comparison.candidate)
+        arms = (comparison.baseline, comparison.candidate)
         for failure in report.failures:
             if failure.arm in arms:
                 case = _case(suite, f"{failure.arm} at seed {failure.seed}")
                 SubElement(case, "error", message=_clean(failure.error))
+        against = f" against {comparison.baseline}" if report.plan.baseline_count > 1 else ""
         for case in suite.findall("testcase"):
-            case.set("classname", _clean(f"swarmlab.ab.{comparison.candidate}{where}"))
+            case.set("classname", _clean(f"swarmlab.ab.{comparison.candidate}{against}{where}"))
         for name, tag in (("tests", "testcase"), ("failures", ".//failure"), ("errors", ".//error")):
             suite.set(name, str(len(suite.findall(tag))))
         suite.set("skipped", str(len(suite.findall(".//skipped"))))

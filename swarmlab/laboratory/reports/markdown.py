@@ -12,6 +12,7 @@ from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, withou
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
+    comparison_heading,
     describe_arm,
     describe_conditions,
     format_change,
@@ -19,6 +20,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_recorded,
     largest_groups,
     list_winner_commands,
+    name_baselines,
     reader_notes,
 )
 
@@ -81,16 +83,16 @@ def _overview(overview: ReportOverview) -> list[str]:
 
 def _cell(cell: ResultCell) -> str:
     verdict = f"{SIGNS[cell.verdict]} {cell.verdict}" if cell.verdict else ""
-    return " ".join(filter(None, [f"**{cell.value}**" if cell.change else cell.value, cell.change, verdict]))
+    return " ".join(filter(None, [f"**{cell.value}**" if cell.change else cell.value, _escaped(cell.change), verdict]))
 
 
 def _details(report: TrialReport) -> list[str]:
     lines = _paragraphs([*([report.replay.describe()] if report.replay else []), *detail_lines(report)])
     lines += [_code(describe_conditions(report)), ""]
-    for comparison in report.comparisons:
-        if len(report.comparisons) > 1:
+    for comparison in report.all_comparisons:
+        if report.plan.pair_count > 1:
             sign = _sign(comparison.verdict, comparison)
-            lines += [f"#### {sign} {_escaped(comparison.candidate)}: {comparison.verdict}", ""]
+            lines += [f"#### {sign} {_escaped(comparison_heading(comparison))}: {comparison.verdict}", ""]
         lines += [*_table(comparison.judged), *_waits(report, comparison)]
         lines += ["Not judged:", "", *_table(comparison.others)] if comparison.others else []
     return [*lines, *_failures(report), *_paragraphs(reader_notes(report)), *_arms(report)]
@@ -114,8 +116,8 @@ def _sign(verdict: str, *comparisons: Comparison) -> str:
 def _headline(report: TrialReport) -> str:
     if len(report.comparisons) == 1:
         [comparison] = report.comparisons
-        return f"{_escaped(comparison.candidate)} against {_escaped(report.plan.arms[0].name)}: {comparison.verdict}"
-    return f"{len(report.comparisons)} candidates against {_escaped(report.plan.arms[0].name)}"
+        return f"{_escaped(comparison.candidate)} against {_escaped(name_baselines(report))}: {comparison.verdict}"
+    return f"{len(report.comparisons)} candidates against {_escaped(name_baselines(report))}"
 
 
 def _table(effects: Sequence[MetricChange]) -> list[str]:

@@ -57,13 +57,13 @@ def comparison_series(
     """
     report = replace(report, comparisons=tuple(map(_with_waits_as_metrics, report.comparisons)))
     arms = report.plan.arms
-    words = labels.get("run") or f"{'-'.join(arm.name for arm in arms[1:3])}-vs-{arms[0].name}"
+    words = labels.get("run") or f"{'-'.join(arm.name for arm in report.plan.candidates[:2])}-vs-{arms[0].name}"
     logs = [result.log_sha256 for results in outcomes.values() for result in results.values()]
     name = unique_run_name(words, report.plan, logs, sorted(labels.items()))
     run = RunSeries(words if "run" in labels and not unique else name, labels)
     of = {
-        arm.name: arm_labels(run.name, arm.name, "" if place else "baseline", arm.title)
-        for place, arm in enumerate(arms)
+        arm.name: arm_labels(run.name, arm.name, "baseline" if report.plan.is_baseline(arm.name) else "", arm.title)
+        for arm in arms
     }
     seeds = [set(results) for results in outcomes.values() if results]
     seed = min(set.intersection(*seeds), default=None) if seeds else None
@@ -88,9 +88,11 @@ def comparison_series(
         info: dict[Labels, float] = {(*own, *_verdict(report, comparison), _conditions(report, seed)): 1}
         rows = _comparison_metrics(own, comparison, itertools.count(rank, len(report.comparisons)))
         results.add_snapshot(end, {"swarmlab_experiment_info": info, **rows})
-    effects = (effect for comparison in report.comparisons for effect in comparison.effects)
     means: dict[Labels, float] = {
-        (run.name, arms[0].name, effect.metric): effect.baseline for effect in effects if effect.metric not in ADVISORY
+        (run.name, one.baseline, effect.metric): effect.baseline
+        for one in report.all_comparisons
+        for effect in one.effects
+        if effect.metric not in ADVISORY
     }
     results.add_snapshot(end, {"swarmlab_experiment_outcome": means, **_overview_metrics(run.name, report)})
     return run
@@ -211,7 +213,7 @@ def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
 
 def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
     """Return the verdict on a candidate as a word and as a sentence. A failed run comes first, as in the exit code."""
-    arms = report.plan.arms[0].name, comparison.candidate
+    arms = *(arm.name for arm in report.plan.baselines), comparison.candidate
     labels = {arm.name: arm.label for arm in report.plan.arms}
     failed = Counter(labels[failure.arm] for failure in report.failures if failure.arm in arms)
     failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]

@@ -17,6 +17,7 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
     format_difference,
@@ -58,7 +59,7 @@ class ResultRow(NamedTuple):
 
 
 class ReportOverview(NamedTuple):
-    """The baseline is the first of `arms`. `caption` says what was run."""
+    """The baselines are the first of `arms`. `caption` says what was run."""
 
     headline: Sequence[str]
     arms: Sequence[str]
@@ -68,6 +69,11 @@ class ReportOverview(NamedTuple):
     notes: Sequence[str]
     #: Number of further notes, which the details have.
     more_notes: int
+    baseline_count: int
+
+    @property
+    def has_several_candidates(self) -> bool:
+        return len(self.arms) > self.baseline_count + 1
 
 
 def to_overview(report: TrialReport) -> ReportOverview:
@@ -87,14 +93,16 @@ def _with_short_names(report: TrialReport) -> tuple[TrialReport, str]:
     short = [[word for word in name if word not in common] for name in names]
     if not all(name and all("=" in word for word in name) for name in short):
         return report, ""
-    comparisons = (replace(one, candidate=" ".join(name)) for one, name in zip(report.comparisons, short, strict=True))
+    comparisons = (
+        one.with_names({one.candidate: " ".join(name)}) for one, name in zip(report.comparisons, short, strict=True)
+    )
     return replace(report, comparisons=tuple(comparisons)), " ".join(common)
 
 
 def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
     """Return the overview of several workloads. The rows of one metric stand together."""
     pairs = list(zip(sweep.workloads, sweep.reports, strict=True))
-    metrics = _choose_metrics([comparison for report in sweep.reports for comparison in report.comparisons])
+    metrics = choose_table_metrics([comparison for report in sweep.reports for comparison in report.comparisons])
     rows = [(name, row) for name, report in pairs for row in _list_rows(report, metrics)]
     titles = list(dict.fromkeys(row.title for _, row in rows))
     rows.sort(key=lambda pair: titles.index(pair[1].title))
@@ -116,8 +124,10 @@ def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
 def _create(
     report: TrialReport, headline: Sequence[str], rows: Sequence[ResultRow], caption: str, notes: Sequence[str]
 ) -> ReportOverview:
-    arms = [report.plan.arms[0].name, *(comparison.candidate for comparison in report.comparisons)]
-    return ReportOverview(headline, arms, rows, caption, notes[:MOST_NOTES], len(notes[MOST_NOTES:]))
+    arms = [*(arm.name for arm in report.plan.baselines), *(one.candidate for one in report.comparisons)]
+    return ReportOverview(
+        headline, arms, rows, caption, notes[:MOST_NOTES], len(notes[MOST_NOTES:]), report.plan.baseline_count
+    )
 
 
 def _describe_sample(report: TrialReport) -> str:
@@ -125,7 +135,7 @@ def _describe_sample(report: TrialReport) -> str:
     text = count_of(report.seeds, "window" if plan.window else "seed")
     if not plan.has_intervals:
         return text
-    is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1))
+    is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count)
     return f"{text}, {'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} % confidence intervals"
 
 
@@ -133,12 +143,16 @@ def _write_headline(report: TrialReport) -> list[str]:
     """Return the verdict on one candidate. Of several, name the best for each objective."""
     comparisons = report.comparisons
     if len(comparisons) == 1:
-        return summary_lines(comparisons[0])[:1]
+        return summary_lines(comparisons[0])[:1] + baseline_lines(report)
     by_objective: dict[str, list[Comparison]] = {}
     for one in comparisons:
         if one.aim is not None:
             for name in one.aim.names:
                 by_objective.setdefault(name, []).append(one)
+    if report.plan.baseline_count > 1:
+        return [_name_best(name, rivals, "all baselines") for name, rivals in by_objective.items()] + baseline_lines(
+            report
+        )
     lines = [_name_best(name, rivals, report.plan.arms[0].name) for name, rivals in by_objective.items()]
     if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
         lines.append(f"Worse than {report.plan.arms[0].name}: {join_texts(losers)}.")
@@ -163,12 +177,18 @@ def _name_best(objective: str, rivals: Sequence[Comparison], baseline: str) -> s
         return f"For {words}, no candidate is shown to beat {baseline}."
     metrics = [effect.metric for _, effect in gains]
     common = max(metrics, key=metrics.count)
-    best, effect = max((pair for pair in gains if pair[1].metric == common), key=lambda pair: pair[1].gain)
+    best, effect = max((pair for pair in gains if pair[1].metric == common), key=lambda pair: _to_merit(pair[1]))
     ties = [
-        one.candidate for one, other in gains if other.metric == common and effect.gain - other.gain <= effect.floor
+        one.candidate
+        for one, other in gains
+        if other.metric == common and _to_merit(effect) - _to_merit(other) <= effect.floor
     ]
     names = join_texts([best.candidate, *(name for name in ties if name != best.candidate)])
     return f"Best for {words}: {names} ({describe_change(effect)})."
+
+
+def _to_merit(effect: MetricChange) -> float:
+    return -effect.candidate if effect.better == "lower" else effect.candidate
 
 
 def _shows(effect: MetricChange, objective: str) -> bool:
@@ -180,7 +200,7 @@ def _shows(effect: MetricChange, objective: str) -> bool:
     )
 
 
-def _choose_metrics(comparisons: Sequence[Comparison]) -> list[str]:
+def choose_table_metrics(comparisons: Sequence[Comparison]) -> list[str]:
     """Return the metrics of the objectives, then the guardrail metrics that differ, and the moves."""
     effects = [effect for one in comparisons for effect in one.effects]
     gated = {figure.effect.metric for one in comparisons for figure in one.gate_figures}
@@ -199,6 +219,18 @@ def _choose_metrics(comparisons: Sequence[Comparison]) -> list[str]:
 
 def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Iterator[ResultRow]:
     comparisons = report.comparisons
+
+    def to_row(title: str, shown: MetricChange, cells: Sequence[ResultCell], unit: str = "") -> ResultRow:
+        """Return the row with the cells of the baselines before those of the candidates."""
+        means = {
+            one.baseline: f"{format_number(effect.baseline)}{unit}" if unit else _format_value(effect, effect.baseline)
+            for one in report.all_comparisons
+            for effect in (*one.effects, *one.waits)
+            if effect.metric == shown.metric
+        }
+        baselines = [ResultCell(means.get(arm.name, "")) for arm in report.plan.baselines]
+        return ResultRow(title, [*baselines, *map(_with_baseline_name, cells, comparisons)])
+
     figures = [{each.gate.text: each for each in one.gate_figures} for one in comparisons]
     for text, first in _merge(figures).items():
         cells = [
@@ -211,20 +243,20 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
             else ResultCell("")
             for own in figures
         ]
-        yield ResultRow(text, [ResultCell(_format_value(first.effect, first.effect.baseline)), *cells])
+        yield to_row(text, first.effect, cells)
     effects = [{each.metric: each for each in one.effects} for one in comparisons]
     known, waits = (
         _merge(effects),
         [{each.metric: each for each in largest_groups(one, _MOST_GROUPS)} for one in comparisons],
     )
-    for name in _choose_metrics(comparisons) if metrics is None else metrics:
+    for name in choose_table_metrics(comparisons) if metrics is None else metrics:
         if name in known and not (name == "wait_seconds_mean" and any(waits)):
             cells = [
                 _to_cell(own.get(name), decides=not one.gates or name in one.undone)
                 for one, own in zip(comparisons, effects, strict=True)
             ]
             title = describe_metric(name, is_own=known[name].is_own)
-            yield ResultRow(title, [ResultCell(_format_value(known[name], known[name].baseline)), *cells])
+            yield to_row(title, known[name], cells)
     for name, wait in _merge(waits).items():
         cells = [
             ResultCell(f"{format_number(each.candidate)} s", format_change(each), each.verdict)
@@ -233,7 +265,14 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
             for own in waits
         ]
         log = f" (log: {recorded} s)" if (recorded := format_recorded(report, wait)) else ""
-        yield ResultRow(f"mean wait of {name}{log}", [ResultCell(f"{format_number(wait.baseline)} s"), *cells])
+        yield to_row(f"mean wait of {name}{log}", wait, cells, " s")
+
+
+def _with_baseline_name(cell: ResultCell, comparison: Comparison) -> ResultCell:
+    if not (comparison.other_baselines and cell.change):
+        return cell
+    suffix = f" vs {comparison.baseline}"
+    return cell._replace(change=cell.change + suffix, interval=cell.interval and cell.interval + suffix)
 
 
 def _merge(tables: Iterable[Mapping[str, T]]) -> dict[str, T]:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 RESOLUTION = 130
 #: Maximum number of boxes that are drawn as vectors.
 _POINTS = 2000
+#: Characters that fit below a chart in one column of a paper.
+_NARROW_LETTERS = 40
 
 
 _STYLE: Any = {
@@ -86,15 +88,25 @@ def plot_charts(grid: ChartGrid) -> "Figure":
             axis.imshow(image, aspect="auto", interpolation="nearest", extent=(x.first, x.last, y.first, y.last))
             axis.grid(visible=False)
         for mark in marks:
-            if mark.style == "area":
-                axis.fill(mark.x, mark.y, color=mark.colour, alpha=0.15, linewidth=0)
+            if mark.style in ("area", "bar"):
+                axis.fill(mark.x, mark.y, color=mark.colour, alpha=0.15 if mark.style == "area" else 1, linewidth=0)
             else:
-                axis.plot(mark.x, mark.y, mark.style, color=mark.colour, linewidth=mark.width, label=mark.label)
+                [line] = axis.plot(
+                    mark.x, mark.y, mark.style, color=mark.colour, linewidth=mark.width, label=mark.label
+                )
+                if mark.symbol:
+                    line.set(marker=mark.symbol, markersize=4.5, markerfacecolor="white")
         axis.set_title(title, loc="left")
         axis.set_xticks(list(x.ticks), list(x.ticks.values()))
         axis.set_yticks(list(y.ticks), list(y.ticks.values()))
         axis.set(xlim=(x.first, x.last), ylim=(y.first, y.last), xlabel=x.label, ylabel=y.label)
-        if any(mark.label for mark in marks):
+        longest = max((len(mark.label) for mark in marks), default=0)
+        if grid.is_narrow and sum(map(len, x.ticks.values())) > _NARROW_LETTERS:
+            axis.set_xticks(list(x.ticks), list(x.ticks.values()), rotation=30, horizontalalignment="right")
+        if longest and grid.is_narrow:
+            columns = max(1, (_NARROW_LETTERS + 15) // (longest + 7))
+            figure.legend(loc="outside lower center", ncols=columns, frameon=False, handlelength=3, columnspacing=1)
+        elif longest:
             axis.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
     return figure
 
@@ -146,4 +158,4 @@ def _figure(width: float, height: float, rows: int = 1, columns: int = 1) -> "tu
 
 def _undated(suffix: str) -> dict[str, None]:
     """Return metadata without a date, so that equal runs give equal files."""
-    return {"Date": None} if suffix == ".svg" else {}
+    return {".svg": {"Date": None}, ".pdf": {"CreationDate": None}}.get(suffix, {})

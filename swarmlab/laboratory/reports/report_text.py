@@ -11,7 +11,8 @@ from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import LIMITED
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.ab.trial import MORE_INSTANCES, TrialReport
 from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.sources import is_scenario
@@ -124,9 +125,14 @@ def largest_groups(comparison: Comparison, most: int = MOST_GROUPS) -> list[Metr
     return [wait for _, waits in kinds for wait in islice(waits, most)]
 
 
-def comparison_heading(report: TrialReport, comparison: Comparison) -> str:
+def comparison_heading(comparison: Comparison) -> str:
     """Return the title of a comparison."""
-    return f"{comparison.candidate} against {report.plan.arms[0].name}"
+    return f"{comparison.candidate} against {comparison.baseline}"
+
+
+def name_baselines(report: TrialReport) -> str:
+    """Return the names of all baselines."""
+    return join_texts([arm.name for arm in report.plan.baselines])
 
 
 def describe_conditions(report: TrialReport) -> str:
@@ -176,8 +182,8 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
     found += [
-        f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
-        for comparison in report.comparisons
+        f"{comparison.candidate} and {comparison.baseline} made the same decisions at every seed."
+        for comparison in report.all_comparisons
         if comparison.identical and not comparison.cannot_differ
     ]
     if any(arm.queue for arm in plan.arms):
@@ -208,7 +214,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
 
 def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str]:
     """Return the notes of the runs with the flags of `ab`, but without those about the standstill of these arms."""
-    notes, baseline = [], report.plan.arms[0].name
+    notes, baselines = [], {arm.name for arm in report.plan.baselines}
     #: {note of the rebalancer: the arms that have it}
     standstills: dict[api.RebalanceNote, set[str]] = {}
     for run in report.runs:
@@ -219,7 +225,7 @@ def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str
         if standstill is None:
             notes.append(note)
         elif not (arms := standstills[standstill]) <= set(explained):
-            flag = "--candidate-set" if baseline not in arms else "--set" if len(arms) > 1 else "--baseline-set"
+            flag = "--candidate-set" if not arms & baselines else "--set" if arms - baselines else "--baseline-set"
             notes.append(note.removesuffix(str(standstill)) + standstill.format(flag))
     return notes
 
@@ -254,7 +260,7 @@ def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
     if not any(effect.low or effect.high for effect in judged):
         if judged and not rare and not any(effect.difference for effect in judged):
             yield f"No judged metric differed at these {word}. A rare difference needs more of them to show."
-    elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+    elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count):
         yield (
             f"With {report.seeds if report.interrupted else plan.seeds} {word}, "
             "the intervals assume normally distributed differences, and are too narrow for "
@@ -275,7 +281,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
     if not plan.has_intervals:
         return [
             "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
-            "--windows N compares on N parts of a trace, with intervals.",
+            + MORE_INSTANCES,
             f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
         ][: 1 if is_short else None]
     found = list(_confidence_notes(report, sure))
@@ -288,6 +294,8 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
             "Each seed ran the same jobs, with the scheduler's cycles at other times. The intervals cover that chance, "
             "but neither the error of the replay nor other days; --windows N compares on N parts of the log."
         )
+    elif plan.has_instances:
+        found.append("Each seed read its own files: the intervals are about instances like these.")
     elif is_scenario(plan.setting.workload):
         found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
     return found

@@ -59,8 +59,9 @@ def record_runs(results: Mapping[str, RunResult], judged: Sequence[str] = ()) ->
 
 
 def trial_scene(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]]) -> Scene | str:
-    """Return the scene of the baseline and the first candidate at the first seed, or else why there is none."""
-    baseline, candidate = report.plan.arms[:2]
+    """Return the scene of the first candidate and its baseline at the first seed, or else why there is none."""
+    baseline = next(arm for arm in report.plan.baselines if arm.name == report.comparisons[0].baseline)
+    candidate = report.plan.candidates[0]
     for arm in (baseline, candidate):
         if arm.ref:
             return f"{arm.name} runs another version of swarmlab"

@@ -35,45 +35,67 @@ _REACH = 1.5
 
 
 class SweepCurves(NamedTuple):
-    """The charts against one parameter. All their lines have the same baseline."""
+    """The charts against one parameter."""
 
     title: str
     grid: ChartGrid
 
 
-class _SweepPoint(NamedTuple):
+class SweepPoint(NamedTuple):
     """The comparison of one candidate at one value of the parameter."""
 
     value: str
     #: Name of its line: all else that sets the candidate apart.
     line: str
     comparison: Comparison
+    report: TrialReport
+
+
+class SweepSlice(NamedTuple):
+    """The points that differ in one parameter, in the order of its axis."""
+
+    key: str
+    #: The values of the other parameters of the workload.
+    where: str
+    points: Sequence[SweepPoint]
+    axis: ChartAxis
+    #: {value: its place on the axis}
+    places: Mapping[str, float]
 
 
 def sweep_curves(reports: Sequence[TrialReport], workloads: Sequence[str] = ("",)) -> Iterator[SweepCurves]:
-    """Yield the curves against each parameter in which the candidates differ, then against the workloads.
+    """Yield the curves of each of `list_slices`."""
+    for one in list_slices(reports, workloads):
+        roles = _choose_metrics([point.comparison for point in one.points])
+        charts = [_chart(metric, role, one) for metric, role in roles.items()]
+        title = f"By {one.key}, on {one.where}" if one.where else f"By {one.key}"
+        yield SweepCurves(title, ChartGrid(charts, 2.8, min(2, len(charts)) or 1))
+
+
+def list_slices(reports: Sequence[TrialReport], workloads: Sequence[str]) -> Iterator[SweepSlice]:
+    """Yield the points along each parameter in which the candidates differ, then along the workloads.
 
     The reports are those for readers.
     """
-    candidates = reports[0].plan.arms[1:]
+    candidates = reports[0].plan.candidates
     for key in _list_varying([arm.parameters for arm in candidates]):
         lines = _name_lines(candidates, key)
         for workload, report in zip(workloads, reports, strict=True):
             points = [
-                _SweepPoint(arm.parameters[key], line, comparison)
+                SweepPoint(arm.parameters[key], line, comparison, report)
                 for arm, line, comparison in zip(candidates, lines, report.comparisons, strict=True)
             ]
-            yield _to_curves(key, workload, points, report.plan.arms[0].name)
+            yield _to_slice(key, workload, points)
     settings = _parse_workloads(workloads)
     for key in _list_varying(settings):
-        by_rest: dict[str, list[_SweepPoint]] = {}
+        by_rest: dict[str, list[SweepPoint]] = {}
         for setting, report in zip(settings, reports, strict=True):
             rest = " ".join(f"{other}={value}" for other, value in setting.items() if other != key)
             by_rest.setdefault(rest, []).extend(
-                _SweepPoint(setting[key], one.candidate, one) for one in report.comparisons
+                SweepPoint(setting[key], one.candidate, one, report) for one in report.comparisons
             )
         for rest, points in by_rest.items():
-            yield _to_curves(key, rest, points, reports[0].plan.arms[0].name)
+            yield _to_slice(key, rest, points)
 
 
 def _list_varying(settings: Sequence[Mapping[str, str]]) -> list[str]:
@@ -99,13 +121,9 @@ def _name_lines(candidates: Sequence[Arm], key: str) -> list[str]:
     return [min((name for name, other in zip(names, rests, strict=True) if other == rest), key=len) for rest in rests]
 
 
-def _to_curves(key: str, where: str, points: Sequence[_SweepPoint], baseline: str) -> SweepCurves:
+def _to_slice(key: str, where: str, points: Sequence[SweepPoint]) -> SweepSlice:
     axis, places = _parameter_axis(key, list(dict.fromkeys(point.value for point in points)))
-    points = sorted(points, key=lambda point: places[point.value])
-    roles = _choose_metrics([point.comparison for point in points])
-    charts = [_chart(metric, role, points, axis, places, baseline) for metric, role in roles.items()]
-    title = f"By {key}, on {where}" if where else f"By {key}"
-    return SweepCurves(title, ChartGrid(charts, 2.8, min(2, len(charts)) or 1))
+    return SweepSlice(key, where, sorted(points, key=lambda point: places[point.value]), axis, places)
 
 
 def _parameter_axis(key: str, values: Sequence[str]) -> tuple[ChartAxis, dict[str, float]]:
@@ -141,21 +159,23 @@ def _choose_metrics(comparisons: Sequence[Comparison]) -> dict[str, str]:
     return roles
 
 
-def _chart(
-    metric: str, role: str, points: Sequence[_SweepPoint], axis: ChartAxis, places: Mapping[str, float], baseline: str
-) -> Chart:
+def _chart(metric: str, role: str, sweep: SweepSlice) -> Chart:
     """Return the means of a metric, in the unit of the verdict's sentence."""
+    _, _, points, axis, places = sweep
     lines: dict[str, dict[float, MetricChange]] = {point.line: {} for point in points}
-    baselines: dict[float, float] = {}
+    baselines: dict[str, dict[float, float]] = {arm.name: {} for arm in points[0].report.plan.baselines}
     # A candidate that has failed at some seeds has the baseline's mean of the others.
     for point in sorted(points, key=lambda point: point.comparison.seeds):
-        for effect in (effect for effect in point.comparison.effects if effect.metric == metric):
-            lines[point.line][places[point.value]] = effect
-            baselines[places[point.value]] = effect.baseline
+        for one in point.comparison.by_baseline:
+            for effect in (effect for effect in one.effects if effect.metric == metric):
+                lines[point.line].setdefault(places[point.value], effect)
+                baselines[one.baseline][places[point.value]] = effect.baseline
     effects = [effect for line in lines.values() for effect in line.values()]
     info = metric_info(metric, is_own=effects[0].is_own)
-    values = _value_axis(effects, info.factor, info.unit.strip())
-    marks = _baseline_marks({x: info.factor * baselines[x] for x in sorted(baselines)}, axis, baseline)
+    levels = [mean for own in baselines.values() for mean in own.values()]
+    values, marks = _value_axis(effects, levels, info.factor, info.unit.strip()), []
+    for number, (name, own) in enumerate(baselines.items(), 1):
+        marks += _baseline_marks({x: info.factor * own[x] for x in sorted(own)}, axis, name, number)
     width = axis.last - axis.first
     step = min(_DODGE, _CLOSEST / 2 / len(lines)) * width
     for number, (name, line) in enumerate(lines.items()):
@@ -170,24 +190,31 @@ def _chart(
     return Chart(f"{role}: {metric}{direction}", axis, values, marks)
 
 
-def _baseline_marks(means: Mapping[float, float], axis: ChartAxis, name: str) -> list[ChartMark]:
-    line = ChartMark(list(means), list(means.values()), ARMS[0], "--", f"{name} (baseline)")
+def _baseline_marks(means: Mapping[float, float], axis: ChartAxis, name: str, number: int) -> list[ChartMark]:
+    turn, style = divmod(number, len(LINE_STYLES))
+    line = ChartMark(
+        list(means), list(means.values()), ARMS[0], LINE_STYLES[style], f"{name} (baseline)", 1.6 / (1 + turn)
+    )
     if len(set(line.y)) == 1:
         return [line._replace(x=(axis.first, axis.last), y=(line.y[0], line.y[0]))]
     return [line, line._replace(style="o", label="")]
 
 
 def _to_interval(effect: MetricChange, factor: float) -> tuple[float, ...]:
-    """Return the interval of the difference, added to the baseline; nothing if there is none."""
+    """Return the interval of the table, applied to the baseline; nothing if there is none."""
+    if effect.change_low is not None and effect.change_high is not None:
+        return tuple(
+            factor * (effect.baseline + abs(effect.baseline) * end) for end in (effect.change_low, effect.change_high)
+        )
     if effect.low is None and effect.high is None:
         return ()
     low, high = -math.inf if effect.low is None else effect.low, math.inf if effect.high is None else effect.high
     return factor * (effect.baseline + low), factor * (effect.baseline + high)
 
 
-def _value_axis(effects: Sequence[MetricChange], factor: float, unit: str) -> ChartAxis:
+def _value_axis(effects: Sequence[MetricChange], baselines: Sequence[float], factor: float, unit: str) -> ChartAxis:
     """Return an axis with all means, and with as much of the intervals as leaves the curves readable."""
-    means = [factor * mean for effect in effects for mean in (effect.baseline, effect.candidate)]
+    means = [factor * mean for mean in (*baselines, *(effect.candidate for effect in effects))]
     ends = [*means, *(end for effect in effects for end in _to_interval(effect, factor))]
     reach = _REACH * (max(means) - min(means))
     low, high = max(min(ends), min(means) - reach), min(max(ends), max(means) + reach)

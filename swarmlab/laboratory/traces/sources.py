@@ -73,7 +73,7 @@ def open_trace(
 
 def _describe_excess(text: str) -> str:
     """Return the error for a workload that does not fit into memory, with its largest file."""
-    words = [piece.partition("?")[0] for joint, piece in _split(text) if joint == "+" and piece]
+    words = [piece.partition("?")[0] for joint, piece in split_workload(text) if joint == "+" and piece]
     paths = filter(None, (path_of(word) or path_of(word.partition(":")[2] or word) for word in words))
     files = [
         file for path in paths for file in (sorted(path.rglob("*")) if path.is_dir() else [path]) if file.is_file()
@@ -87,7 +87,7 @@ def _describe_excess(text: str) -> str:
     )
 
 
-def _split(text: str) -> list[tuple[str, str]]:
+def split_workload(text: str) -> list[tuple[str, str]]:
     """Return the parts of a text: ("+", source) and ("|", step)."""
     # A path may contain the separators.
     words = [text.strip()] if path_of(text.strip()) else _JOINTS.split(text.strip())
@@ -96,7 +96,7 @@ def _split(text: str) -> list[tuple[str, str]]:
 
 
 def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluster: str) -> Trace:
-    pieces = _split(text)
+    pieces = split_workload(text)
     found: Trace | None = None
     samples: list[UsageSamples] = []
     for place, (joint, piece) in enumerate(pieces):
@@ -145,7 +145,7 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
         NotFound: A file does not exist.
         InvalidSpec: The text is invalid, or the source has no machines.
     """
-    (_, first), *rest = _split(text)
+    (_, first), *rest = split_workload(text)
     if first[:1].isdecimal() and not path_of(first):
         if any(piece.startswith(_STEPS_WITH_NODES) for _, piece in rest):
             raise api.InvalidSpec(f"{text!r}, wanted: a shape alone, or `| machines:{text}` at the end of the workload")
@@ -204,7 +204,7 @@ def _with_daemon_nodes(trace: Trace) -> Trace:
 
 def list_steps(text: str) -> list[str]:
     """Return the names of the steps in a workload or a cluster."""
-    return [piece.partition(":")[0] for joint, piece in _split(text) if joint == "|"]
+    return [piece.partition(":")[0] for joint, piece in split_workload(text) if joint == "|"]
 
 
 def _events_on(machines: tuple[TraceMachine, ...], trace: Trace) -> tuple[MachineEvent, ...]:
@@ -222,7 +222,7 @@ def is_scenario(workload: str) -> bool:
     if path.suffix not in (".yml", ".yaml") or workload.startswith(("kubernetes:", "stack:")):
         return False
     if not path_of(workload):
-        return len(_split(workload)) == 1 and "?" not in workload
+        return len(split_workload(workload)) == 1 and "?" not in workload
     from swarmlab.laboratory.traces.documents import is_kubernetes, is_stack
     from swarmlab.laboratory.traces.formats.detection import START
     from swarmlab.laboratory.traces.text_files import read_text
@@ -237,7 +237,7 @@ def as_pool(workload: str) -> str:
     """
     from swarmlab.laboratory.traces.formats.detection import locate_trace
 
-    (_, source), *rest = _split(workload)
+    (_, source), *rest = split_workload(workload)
     if any(joint == "+" or piece.partition(":")[0] in _STEPS_WITH_NODES for joint, piece in rest):
         return workload
     file, _, settings = (source, "", "") if path_of(source) else source.partition("?")
@@ -269,7 +269,7 @@ def is_recorded(workload: str) -> bool:
     """
     if is_scenario(workload):
         return False
-    sources = [piece for joint, piece in _split(workload) if joint == "+"]
+    sources = [piece for joint, piece in split_workload(workload) if joint == "+"]
     others = [piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS]
     others = [piece for piece in others if not _is_declared(piece)]
     # Beside a generator, a file may have only machines. The usage of an idle node cannot be opened alone.

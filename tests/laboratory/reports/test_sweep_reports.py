@@ -41,7 +41,7 @@ def a_report(*settings, base=0.5, aims=None):
         fields = {"seeds": 6, "identical": False, "verdict": "better", "reason": "", "summary": "It is better."}
         if "--metric" in aim:
             fields |= {"suggested_metric": "packing", "suggestion": aim.removeprefix(f"{AIM} ")}
-        comparisons.append(Comparison(candidate=arm.name, effects=effects, aim_summary=aim, **fields))
+        comparisons.append(Comparison(candidate=arm.name, baseline="old", effects=effects, aim_summary=aim, **fields))
     plan = TrialPlan(arms=arms, setting=Run(workload="made up", strategy=""), seeds=6)
     return TrialReport(plan=plan, verdict="better", comparisons=tuple(comparisons), seeds=6)
 

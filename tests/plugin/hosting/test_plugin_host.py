@@ -65,6 +65,7 @@ SHIPPED = [
     "optimal-moves",
     "random",
     "rebalance",
+    "round-robin",
     "spread",
     "usage-aware",
 ]

@@ -83,6 +83,7 @@ SHIPPED = (
     "optimal-moves",
     "random",
     "rebalance",
+    "round-robin",
     "spread",
     "usage-aware",
 )

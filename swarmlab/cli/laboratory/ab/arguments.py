@@ -31,7 +31,7 @@ def ab_arguments(parser: Parser) -> None:
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
         Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; the reports have the finished seeds",
     }
-    parser.value("--baseline", "NAME|FILE:CLASS", "strategy to compare with (default spread)")
+    parser.many("--baseline", "NAME|FILE:CLASS", "strategy to compare with; may be repeated (default spread)")
     parser.many("--candidate", "NAME|FILE:CLASS", "strategy to evaluate; may be repeated")
     parser.value(
         "--cluster",
@@ -43,10 +43,9 @@ def ab_arguments(parser: Parser) -> None:
     parser.many(
         "--workload",
         "TRACE",
-        "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs; "
-        "with an arm that moves tasks, services on nodes that fail)",
+        "trace, generator or scenario; app-{seed}.csv is a file for each seed; if repeated, a comparison for each "
+        "(default: mixed tasks; with a queue, jobs; with an arm that moves tasks, services on nodes that fail)",
     )
-    parser.set_defaults(workload=None)  # As in releases in which it had one value.
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
     parser.many(
@@ -63,7 +62,7 @@ def ab_arguments(parser: Parser) -> None:
         "--cluster; if repeated, for each combination",
     )
     parser.value("--rebalance", "NAME|FILE", "strategy that plans the moves of baseline and candidates")
-    parser.value("--baseline-rebalance", "NAME|FILE", "the same for the baseline only")
+    parser.many("--baseline-rebalance", "NAME|FILE", "the same for the baselines; if repeated, a baseline for each")
     parser.many("--candidate-rebalance", "NAME|FILE", "the same for the candidates; if repeated, a candidate for each")
     parser.many("--plugin", "NAME|FILE", "plugin for baseline and candidates; may be repeated")
     parser.many("--baseline-plugin", "NAME|FILE", "plugin for the baseline only; may be repeated")
@@ -71,15 +70,17 @@ def ab_arguments(parser: Parser) -> None:
     parser.value(
         "--queue", "NAME|FILE", "queue of jobs for baseline and candidates (default: each job as soon as it fits)"
     )
-    parser.value("--baseline-queue", "NAME|FILE", "queue for the baseline only")
+    parser.many("--baseline-queue", "NAME|FILE", "queue for the baselines only; if repeated, a baseline for each")
     parser.many("--candidate-queue", "NAME|FILE", "queue for the candidates only; if repeated, a candidate for each")
+    # As in releases in which they had one value.
+    parser.set_defaults(workload=None, baseline=None, baseline_rebalance=None, baseline_queue=None)
     add_preemption_cost(parser)
     add_move_time(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")
     parser.switch("--accept-metrics", "with --baseline-ref, use the candidate's objective and custom metrics")
-    parser.value("--seeds", "N", "maximum number of seeds (default 30)", seed_count)
+    parser.value("--seeds", "N", "maximum number of seeds (default 30; with {seed}, all files)", seed_count)
     parser.value(
         "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", seed_count
     )
@@ -104,6 +105,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value(
         "--html", "FILE", "write a page with the verdict, a playable picture or Gantt chart, and plots to this file"
     )
+    parser.value("--paper", "DIR", "write figures as PDF and SVG, and the table as LaTeX and CSV, to this directory")
     parser.value("--junit", "FILE", "write the verdicts as JUnit test results to this file")
     parser.value("--json", "FILE", "write the output of -o json to this file")
     parser.value("--csv", "FILE", "write the metrics of each run to this file, a row for each workload, arm and seed")
@@ -154,7 +156,7 @@ def _check(options: argparse.Namespace) -> None:
     has_one_queue = not options.queue and bool(options.baseline_queue) != bool(options.candidate_queue)
     if has_one_queue and (options.baseline_cluster or options.candidate_cluster):
         arm, queue = (
-            ("candidate", options.baseline_queue)
+            ("candidate", options.baseline_queue[0])
             if options.baseline_queue
             else ("baseline", options.candidate_queue[0])
         )

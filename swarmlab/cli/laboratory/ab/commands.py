@@ -5,6 +5,7 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -19,11 +20,13 @@ from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.laboratory.ab.advice import with_advice
+from swarmlab.laboratory.ab.baselines import worst_verdict
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
+from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.experiment.backends import create_backend
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.report_text import list_failures
 
 if TYPE_CHECKING:
@@ -43,6 +46,7 @@ def ab(options: argparse.Namespace) -> int:
     for name, path in files.items():
         if directory and path and path.name in TRIAL_COLUMNS and path.parent.samefile(directory):
             raise UsageError(f"--{name} {path}: --output writes that file, wanted: another name", "swarmlab ab")
+    paper = _prepare_paper(options.paper) if options.paper else None
     series_file = output_file("--openmetrics", options.openmetrics)
     if options.grafana:
         prepare_folder()
@@ -59,6 +63,11 @@ def ab(options: argparse.Namespace) -> int:
             if path is not None:
                 text = runs_csv(sweep.workloads, reports) if name == "csv" else _report_text(name, result, trials)
                 write_file(f"--{name}", path, text)
+        if paper is not None:
+            from swarmlab.laboratory.reports.paper import write_paper
+
+            written = write_paper(paper, sweep.for_readers(), _list_outcomes(trials))
+            print_line(f"Written to {paper}: {', '.join(written)}", error=True)
         series = _series(reports[0], trials[0], options) if series_file or options.grafana else None
         if series is not None and series_file is not None:
             write_file("--openmetrics", series_file, "".join(series.lines()))
@@ -76,6 +85,18 @@ def ab(options: argparse.Namespace) -> int:
         for line in list_failures(report.for_readers(), where):
             print(f"Failed: {line}", file=sys.stderr)
     return _exit(sweep, report_only=bool(options.report_only or plans[0].missing))
+
+
+def _prepare_paper(text: str) -> Path:
+    """Return the directory of --paper. Its errors come before a long run."""
+    from swarmlab.laboratory.reports.paper import prepare_directory
+
+    prepare_directory(directory := Path(text))
+    return directory
+
+
+def _list_outcomes(trials: Sequence[Trial]) -> list[dict[str, dict[int, RunResult]]]:
+    return [{arm.label: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
 
 
 def _run_trials(
@@ -113,7 +134,7 @@ def _exit(sweep: SweepReport, *, report_only: bool) -> Exit:
         return Exit.INTERRUPTED
     for report in sweep.reports:
         # A candidate whose jobs never end has the verdict "worse".
-        if any(not failure.never_ends or failure.arm == report.plan.arms[0].name for failure in report.failures):
+        if any(not failure.never_ends or report.plan.is_baseline(failure.arm) for failure in report.failures):
             return Exit.INVALID
     if report_only:
         return Exit.OK
@@ -135,7 +156,7 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
         from swarmlab.laboratory.reports.junit import junit_report
 
         return junit_report(*(one.without_misleading_intervals() for one in originals), workloads=workloads)
-    outcomes = [{arm.label: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
+    outcomes = _list_outcomes(trials)
     from swarmlab.laboratory.reports.html_report import html_report, sweep_html
 
     if isinstance(report, SweepReport):

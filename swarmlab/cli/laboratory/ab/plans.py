@@ -27,12 +27,14 @@ def create_plans(
     options: argparse.Namespace, workloads: Sequence[SweptWorkload]
 ) -> "tuple[list[TrialPlan], dict[str, CodeVersion]]":
     """Return a plan for each workload, and {arm: its commit}. Invalid arms and inputs raise now, before any run."""
-    baseline = _baseline(options)
+    baseline, *rivals = _baselines(options)
+    if rivals and baseline.ref:
+        raise UsageError(f"--baseline-ref with {1 + len(rivals)} baselines, wanted: one", "swarmlab ab")
     missing = ""
     if options.allow_new:
         version = _check_out(baseline.ref, has_working_copy=not options.candidate_ref)
         missing = version.find_missing(baseline, limits_of(options))
-    given = _arms(replace(baseline, ref="") if missing else baseline, options)
+    given = [replace(baseline, ref="") if missing else baseline, *rivals, *_candidates(baseline, options)]
     refs = {arm.ref for arm in given}
     versions = {ref: _check_out(ref, has_working_copy="" in refs) for ref in sorted(refs) if ref}
     arms, traits = prepare_arms(
@@ -43,7 +45,7 @@ def create_plans(
     except ConflictingSettings as error:
         raise UsageError(str(error), "swarmlab ab") from error
     for plan in plans[1:]:
-        _check_input(plan.setting)
+        _check_input(Arm(strategy="").run(plan.setting, plan.first_seed))
     return plans, {arm.name: versions[arm.ref] for arm in arms if arm.ref}
 
 
@@ -84,19 +86,25 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
         first_seed=options.first_seed,
         all_seeds=bool(options.all_seeds),
         accepts_metrics=bool(options.accept_metrics),
+        baseline_count=len(_baselines(options)),
     )
 
 
-def _baseline(options: argparse.Namespace) -> Arm:
-    return Arm(
-        strategy=options.baseline or "spread",
-        rebalance=options.baseline_rebalance or options.rebalance or "",
-        parameters={**labels("--set", options.set), **labels("--baseline-set", options.baseline_set)},
-        plugins=(*options.plugin, *options.baseline_plugin),
-        queue=options.baseline_queue or options.queue or "",
-        cluster=options.baseline_cluster or "",
-        ref=options.baseline_ref or "",
-    )
+def _baselines(options: argparse.Namespace) -> list[Arm]:
+    return [
+        Arm(
+            strategy=strategy,
+            rebalance=rebalance,
+            parameters={**labels("--set", options.set), **labels("--baseline-set", options.baseline_set)},
+            plugins=(*options.plugin, *options.baseline_plugin),
+            queue=queue,
+            cluster=options.baseline_cluster or "",
+            ref=options.baseline_ref or "",
+        )
+        for strategy in dict.fromkeys(options.baseline or ["spread"])
+        for rebalance in dict.fromkeys(options.baseline_rebalance or [options.rebalance or ""])
+        for queue in dict.fromkeys(options.baseline_queue or [options.queue or ""])
+    ]
 
 
 def _check_out(ref: str, *, has_working_copy: bool) -> "CodeVersion":
@@ -105,10 +113,10 @@ def _check_out(ref: str, *, has_working_copy: bool) -> "CodeVersion":
     return check_out(ref, lambda text: print(text, file=sys.stderr), has_working_copy=has_working_copy)
 
 
-def _arms(baseline: Arm, options: argparse.Namespace) -> list[Arm]:
-    """Return the baseline and the candidates. Without --candidate, all have the same strategy."""
+def _candidates(baseline: Arm, options: argparse.Namespace) -> list[Arm]:
+    """Return the candidates. Without --candidate, they have the strategy of the first baseline."""
     common = labels("--set", options.set)
-    candidates = [
+    return [
         Arm(
             strategy=strategy,
             rebalance=rebalance,
@@ -124,4 +132,3 @@ def _arms(baseline: Arm, options: argparse.Namespace) -> list[Arm]:
         for cluster in options.candidate_cluster or [""]
         for point in parameter_points(options)
     ]
-    return [baseline, *candidates]

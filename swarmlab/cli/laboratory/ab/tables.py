@@ -108,8 +108,9 @@ def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
     if overview.rows:
         _print_table(overview, width)
     print()
-    if overview.rows and len(overview.arms) > 2:
-        print_text(f"✓ better, ✗ worse, = same, ? inconclusive; then the change from {overview.arms[0]}", "dim")
+    if overview.rows and overview.has_several_candidates:
+        origin = overview.arms[0] if overview.baseline_count == 1 else "the baseline that decides"
+        print_text(f"✓ better, ✗ worse, = same, ? inconclusive; then the change from {origin}", "dim")
     if not has_details:
         more = f", with {count_of(overview.more_notes, 'more note')}" if overview.more_notes else ""
         print_text(f"{overview.caption} (details{more}: -o wide)", "dim")
@@ -119,7 +120,7 @@ def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
 
 def _print_table(overview: ReportOverview, width: int) -> None:
     """Print the arms side by side. Those that do not fit continue below."""
-    rows, is_single = overview.rows, len(overview.arms) == 2
+    rows, is_single = overview.rows, not overview.has_several_candidates
     titles = _pad(["METRIC", *(row.title for row in rows)])
     baseline, *columns = (
         _to_column(name, [row.cells[at] for row in rows], is_single=is_single) for at, name in enumerate(overview.arms)
@@ -181,9 +182,9 @@ def _print_details(report: TrialReport) -> None:
     for line in detail_lines(report):
         print(printable(line))
     print(describe_conditions(report))
-    for comparison in report.comparisons:
-        if len(report.comparisons) > 1:
-            print(f"\n{comparison_heading(report, comparison)}")
+    for comparison in report.all_comparisons:
+        if report.plan.pair_count > 1:
+            print(f"\n{comparison_heading(comparison)}")
         if comparison.waits:
             log: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
             print(f"\n{WAITS_TITLE}:")

@@ -28,7 +28,12 @@ if TYPE_CHECKING:
 
 def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
+    from swarmlab.laboratory.experiment.runs import fill_seed
+
     log = output_file("--log", options.log)
+    for flag in "workload", "scenario", "cluster":
+        if text := getattr(options, flag):
+            setattr(options, flag, fill_seed(text, options.seed or 0))
     _check_flags(options)
     from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
     from swarmlab.laboratory.experiment.simulate import check_move_settings

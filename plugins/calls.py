@@ -1,0 +1,210 @@
+"""Plugin `calls`: the cross-node traffic and response time of microservices, computed from labels.
+
+Services have `talks.NAME`, `requests`, `from` and `work_ms`. Nodes have `zone`, `rtt.ZONE` and `speed`.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from difflib import get_close_matches
+from typing import Any, cast
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Floats, Ints, NodeView, NotFound, Option, ServiceName, ServiceView, hookimpl
+
+OPTIONS = (
+    Option("routing", "overlay", "overlay: all replicas get equal shares of a caller's calls; local: its node's first"),
+    Option("rtt_ms", 0.5, "round-trip time between two nodes if no node has a zone"),
+    Option("timeout_ms", 10_000.0, "duration of a call to a saturated node, or to a service without a task"),
+)
+_TALKS = "talks."
+#: Terms of Erlang's formula. Later ones are negligible below 40,000 cores.
+_MOST_TERMS = 1024
+#: Stands for 0 in divisions and logarithms.
+_TINY = 1e-12
+
+
+class CallModel:
+    """An open queueing network in which calls are sequential, and the tasks of a node share its cores.
+
+    Args:
+        view: The services and nodes, with the options of the plugin if that is loaded.
+        options: Values of `OPTIONS` that replace those, such as `routing="local"`.
+
+    Raises:
+        ValueError: A label or an option is invalid, or a round-trip time is missing.
+    """
+
+    def __init__(self, view: ClusterView, **options: str | float) -> None:
+        given = {one.name: options.pop(one.name, view.options.get(f"calls.{one.name}", one.default)) for one in OPTIONS}
+        if options:
+            raise ValueError(f"calls has no option {min(options)}, wanted: one of {', '.join(given)}")
+        if given["routing"] not in ("overlay", "local"):
+            raise ValueError(f"calls.routing is {given['routing']!r}, wanted: overlay or local")
+        self._is_local = given["routing"] == "local"
+        self._timeout = _to_number(given["timeout_ms"], "calls.timeout_ms", is_positive=True)
+        services, nodes = list(view.services.values()), view.nodes
+        #: {id of a service: its row of `counts`}
+        self.rows = {service.id: row for row, service in enumerate(services)}
+        #: The current placement: tasks, with a row for each service and a column for each node.
+        self.counts: Ints = np.array([*map(nodes.tasks_of, self.rows)], np.int64).reshape(len(services), len(nodes))
+        #: {(caller, its label `talks.NAME`): whether that service exists}. Calls to the others are left out.
+        self.callees: dict[tuple[str, str], bool] = {}
+
+        flows = np.array([*self._list_flows(view)]).reshape(-1, 3)
+        (self._callers, self._receivers), self._rates = flows[:, :2].T.astype(np.int64), flows[:, 2].copy()
+        requests, self._work = (
+            np.array([_read_label(one, key) for one in services]) for key in ("requests", "work_ms")
+        )
+        self._arrivals = requests + np.bincount(self._receivers, self._rates, len(services))
+        self._demand = self._arrivals * self._work / 1000
+        self._call_rate, self._request_rate = float(self._rates.sum()), float(requests.sum())
+
+        machines = nodes.to_list()
+        used = {at: node for at, node in enumerate(machines) if node.ready or self.counts[:, at].any()}
+        self._zones, self._rtt = _read_zones(used, len(machines), _to_number(given["rtt_ms"], "calls.rtt_ms"))
+        self._rtt_in_zone = (self._rtt * self._zones).sum(1)
+        #: Network time of the users' requests in each second, if a node has all tasks of a service.
+        self._access = np.zeros(self.counts.shape)
+        for row, service in enumerate(services):
+            if zone := dict(service.labels).get("from"):
+                why = f"since {service.name} has the label from={zone}"
+                self._access[row, [*used]] = [requests[row] * _read_rtt(node, zone, why) for node in used.values()]
+
+        cpus = np.maximum(nodes.cpu_total, 1) / 1e9
+        self._cores = np.maximum(cpus.round(), 1)
+        self._speed = cpus / self._cores * [_read_label(node, "speed", 1) for node in machines]
+        self._terms = np.arange(1, 1 + min(self._cores.max(initial=1), _MOST_TERMS))
+        with np.errstate(divide="ignore"):
+            self._log_factors = np.log(np.maximum(self._cores[:, None] + 1 - self._terms, 0)).cumsum(1)
+
+    def _list_flows(self, view: ClusterView) -> Iterator[tuple[int, int, float]]:
+        """Yield the rows of caller and callee, and the rate. A name means a service of the caller's stack first."""
+        by_name = {service.name: service for service in view.services.values()}
+        for caller in view.services.values():
+            for key in sorted(key for key in caller.labels if key.startswith(_TALKS)):
+                short = ServiceName.of(caller.id, caller.name, caller.labels, view.services.get)
+                name, rate = key.removeprefix(_TALKS), _read_label(caller, key)
+                callee = by_name.get(caller.name.removesuffix(short) + name)
+                # While a stack is deployed, its short names must not mean the services of another one.
+                callee = callee or (by_name if len(short) < len(caller.name) else view.services).get(cast("Any", name))
+                self.callees[caller.name, key] = callee is not None
+                if callee is not None:
+                    yield self.rows[caller.id], self.rows[callee.id], rate
+
+    def measure(self, counts: Ints) -> dict[str, float]:
+        """Return the metrics of a placement, which has the shape of `counts`. All are 0 without calls and requests."""
+        if counts.shape != self.counts.shape:
+            raise ValueError(f"counts has the shape {counts.shape}, wanted: {self.counts.shape}, services by nodes")
+        replicas = counts.sum(1)
+        shares = counts / np.maximum(replicas, 1)[:, None]
+        local, network = self._route_calls(shares)
+        times = self._work[:, None] * self._compute_slowdown(self._demand.dot(shares) / self._speed)
+        lost = self._arrivals.dot(replicas == 0)
+        loads = self._arrivals[:, None] * shares
+        waiting = np.vdot(loads, np.minimum(times, self._timeout)) + lost * self._timeout
+        # By Little's law, the time that all calls spend in a second, divided by the requests of a second.
+        requests = self._request_rate or self._call_rate or 1.0
+        return {
+            "response_ms": float(network + waiting) / requests,
+            "network_ms": network / requests,
+            "remote_calls": 1 - local / self._call_rate if self._call_rate else 0.0,
+            "saturated_calls": float(lost + np.vdot(loads, times >= self._timeout))
+            / (self._request_rate + self._call_rate or 1.0),
+        }
+
+    def _route_calls(self, shares: Floats) -> tuple[float, float]:
+        """Return the calls of a second that stay on their node, and the network time of all calls and requests."""
+        sent, received, rates = shares.take(self._callers, 0), shares.take(self._receivers, 0), self._rates
+        if self._is_local:  # Replicas keep equal loads, so the rest goes to those with spare capacity.
+            kept = np.minimum(sent, received)
+            sent, received = sent - kept, received - kept
+            received /= np.maximum(received.sum(1), _TINY)[:, None]
+            local, saved = rates.dot(kept), 0.0
+        else:
+            local = rates.dot(sent * received)
+            saved = local.dot(self._rtt_in_zone)
+        between = np.vdot(rates[:, None] * sent.dot(self._rtt), received.dot(self._zones))
+        return min(float(local.sum()), self._call_rate), float(max(between - saved, 0) + np.vdot(self._access, shares))
+
+    def _compute_slowdown(self, busy: Floats) -> Floats:
+        """Return the time that 1 ms of work takes on each node with so many busy cores, by Erlang's C formula."""
+        exponents = self._log_factors - np.log(busy + _TINY)[:, None] * self._terms
+        inverse_b = 1 + np.exp(np.minimum(exponents, 100)).sum(1)
+        idle = np.maximum(self._cores - busy, _TINY)
+        slowdown: Floats = (1 + self._cores / ((idle * inverse_b + busy) * idle)) / self._speed
+        return slowdown
+
+
+def _to_number(given: Any, what: str, *, is_positive: bool = False) -> float:
+    try:
+        number = float(given)
+    except ValueError:
+        number = math.nan
+    if not (_TINY if is_positive else 0) <= number <= 1e15:
+        raise ValueError(
+            f"{what} is {given!r}, wanted: a number {'above' if is_positive else 'from'} 0, without a unit"
+        )
+    return number
+
+
+def _read_label(owner: ServiceView | NodeView, key: str, default: float = 0) -> float:
+    """Return a number, which must be positive if its default is."""
+    # Reading an absent key of the original would cause a note.
+    return _to_number(dict(owner.labels).get(key, default), f"the label {key} of {owner.name}", is_positive=default > 0)
+
+
+def _read_rtt(node: NodeView, zone: str, why: str) -> float:
+    if f"rtt.{zone}" not in node.labels:
+        raise ValueError(f"{node.name} lacks the label rtt.{zone}, wanted: its round-trip time in ms, {why}")
+    return _read_label(node, f"rtt.{zone}")
+
+
+def _read_zones(nodes: Mapping[int, NodeView], count: int, default_rtt: float) -> tuple[Floats, Floats]:
+    """Return two tables of nodes by zones: 1 for a node's own zone, and its round-trip times."""
+    zones = {at: dict(node.labels).get("zone", "") for at, node in nodes.items()}
+    sizes = Counter(zones.values())
+    if not any(sizes):
+        return np.ones((count, 1)), np.full((count, 1), default_rtt)
+    if unlabeled := sorted(nodes[at].name for at, zone in zones.items() if not zone):
+        raise ValueError(f"{unlabeled[0]} lacks the label zone, wanted: a zone for all nodes or for none")
+    members, times = np.zeros((2, count, len(sizes)))
+    for at, node in sorted(nodes.items(), key=lambda item: item[1].name):
+        for column, zone in enumerate(sorted(sizes)):
+            members[at, column] = zone == zones[at]
+            if sizes[zone] > members[at, column]:
+                times[at, column] = _read_rtt(node, zone, "since another node is in that zone")
+    return members, times
+
+
+class Calls:
+    """Measures the cross-node traffic, latency and response time of services with the labels `talks.NAME`."""
+
+    def __init__(self) -> None:
+        self._state: object = None
+        self._metrics: dict[str, Any] = {}
+        #: The keys of `CallModel.callees` whose service has existed. It may have ended since.
+        self._found = set[tuple[str, str]]()
+
+    @hookimpl
+    def swarmlab_add_options(self) -> Sequence[Option]:
+        """Return the options of the model."""
+        return OPTIONS
+
+    @hookimpl
+    def swarmlab_measure(self, view: ClusterView) -> dict[str, Any]:
+        """Return the metrics of the model. Only the response time has a direction, which makes it the objective."""
+        state = view.version, view.nodes.tasks.tobytes(), dict(view.options)
+        if state != self._state:
+            model = CallModel(view)
+            self._found.update(pair for pair, exists in model.callees.items() if exists)
+            if missing := model.callees.keys() - self._found:
+                (caller, key), names = min(missing), [one.name for one in view.services.values()]
+                [near] = get_close_matches(key.removeprefix(_TALKS), names, 1, 0)
+                raise NotFound(f"the label {key} of {caller} names no service, wanted: one such as {near}")
+            has_labels = model.callees or any("requests" in one.labels for one in view.services.values())
+            metrics = model.measure(model.counts)
+            self._metrics = {**metrics, "response_ms": (metrics["response_ms"], "lower")} if has_labels else {}
+            self._state = state
+        return self._metrics

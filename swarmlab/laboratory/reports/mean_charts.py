@@ -1,0 +1,132 @@
+"""Charts of each arm's mean with its confidence interval: bars for one workload, and lines for a sweep."""
+
+from collections.abc import Iterable
+from statistics import fmean
+from typing import NamedTuple
+
+from swarmlab.laboratory.ab.intervals import margin_of_error
+from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.reports.chart import (
+    ARMS,
+    FAINT,
+    INK,
+    LINE_STYLES,
+    Chart,
+    ChartAxis,
+    ChartMark,
+    category_axis,
+    number_axis,
+)
+from swarmlab.laboratory.reports.sweep_charts import SweepSlice
+
+#: They tell lines apart without colors.
+_SYMBOLS = "os^Dv<>pPX*h"
+#: Distance between the lines at one value, as a share of the axis.
+_DODGE = 0.008
+
+
+class ArmMean(NamedTuple):
+    """The mean of a metric over the seeds."""
+
+    mean: float
+    #: Half the width of its confidence interval; None if it has none.
+    margin: float | None
+    seeds: tuple[int, ...]
+
+    def to_range(self, factor: float) -> tuple[float, float]:
+        return factor * (self.mean - (self.margin or 0)), factor * (self.mean + (self.margin or 0))
+
+
+class MetricLabel(NamedTuple):
+    """How figures and tables show a metric."""
+
+    #: With the unit.
+    text: str
+    factor: float
+    better: str
+
+
+def compute_means(report: TrialReport, metric: str) -> dict[str, ArmMean]:
+    """Return {arm: mean} for the arms that have a metric, over the seeds at which all of them have it."""
+    values: dict[str, dict[int, float]] = {}
+    for run in report.runs:
+        if metric in run.metrics:
+            values.setdefault(run.arm, {})[run.seed] = run.metrics[metric]
+    seeds = tuple(sorted(set.intersection(*map(set, values.values())))) if values else ()
+    samples = {arm: [own[seed] for seed in seeds] for arm, own in values.items() if seeds}
+    has_margin, error = report.plan.has_intervals and len(seeds) > 1, 1 - report.plan.rules.confidence
+    return {
+        arm: ArmMean(fmean(own), margin_of_error(own, error) if has_margin else None, seeds)
+        for arm, own in samples.items()
+    }
+
+
+def describe_means(report: TrialReport) -> str:
+    """Return what the means and their intervals are."""
+    if not report.plan.has_intervals or report.seeds < 2:
+        return "Means on one instance, without confidence intervals."
+    return f"Means over the seeds, with {100 * report.plan.rules.confidence:g} % confidence intervals (Student's t)."
+
+
+def label_metric(reports: Iterable[TrialReport], metric: str) -> MetricLabel:
+    """Return the label of a metric that one of the reports has."""
+    effects = (effect for report in reports for one in report.all_comparisons for effect in one.effects)
+    effect = next(effect for effect in effects if effect.metric == metric)
+    info, name = metric_info(metric, is_own=effect.is_own), describe_metric(metric, is_own=effect.is_own)
+    return MetricLabel(f"{name} ({info.unit.strip()})" if info.unit else name, info.factor, effect.better)
+
+
+def bar_chart(report: TrialReport, metric: str) -> Chart:
+    """Return a horizontal bar for each arm. Those of baselines are light."""
+    means, label, marks = compute_means(report, metric), label_metric([report], metric), list[ChartMark]()
+    names = [arm.name for arm in report.plan.arms]
+    axis = _value_axis(means.values(), label)
+    for arm, one in means.items():
+        y, x = names.index(arm), label.factor * one.mean
+        colour = FAINT if report.plan.is_baseline(arm) else ARMS[1]
+        marks.append(ChartMark((0, x, x, 0), (y - 0.35, y - 0.35, y + 0.35, y + 0.35), colour, "bar"))
+        if one.margin:
+            marks.append(ChartMark(*_trace_error_bar(one.to_range(label.factor), axis, y, 0.12), INK, width=0.8))
+    arms = category_axis(names)
+    return Chart("", axis, arms._replace(first=arms.last, last=arms.first), marks)
+
+
+def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
+    """Return a line for each arm. Those of candidates are solid."""
+    #: {(whether it is a baseline, name): {place: mean}}
+    lines: dict[tuple[bool, str], dict[float, ArmMean]] = {}
+    for point in sweep.points:
+        for arm, mean in compute_means(point.report, metric).items():
+            if (is_baseline := point.report.plan.is_baseline(arm)) or arm == point.comparison.candidate:
+                lines.setdefault((is_baseline, arm if is_baseline else point.line), {})[sweep.places[point.value]] = (
+                    mean
+                )
+    axis = _value_axis([mean for line in lines.values() for mean in line.values()], label)
+    step, marks = _DODGE * (sweep.axis.last - sweep.axis.first), list[ChartMark]()
+    for number, ((is_baseline, name), line) in enumerate(sorted(lines.items(), key=lambda item: item[0][0])):
+        colour = (INK, *ARMS[1:])[number % len(ARMS)]
+        places = [x + (number - (len(lines) - 1) / 2) * step for x in line]
+        for x, one in zip(places, line.values(), strict=True):
+            if one.margin:
+                along, across = _trace_error_bar(one.to_range(label.factor), axis, x, step)
+                marks.insert(0, ChartMark(across, along, colour, width=0.6))
+        style, width = (LINE_STYLES[1 + number % 3], 1.0) if is_baseline else (LINE_STYLES[0], 1.6)
+        means = [label.factor * one.mean for one in line.values()]
+        marks.append(ChartMark(places, means, colour, style, name, width, _SYMBOLS[number % len(_SYMBOLS)]))
+    return Chart(sweep.where, sweep.axis, axis, marks)
+
+
+def _value_axis(means: Iterable[ArmMean], label: MetricLabel) -> ChartAxis:
+    """Return an axis that includes 0, and begins there unless a mean is negative."""
+    ranges = [(0.0, 0.0), *(one.to_range(label.factor) for one in means)]
+    low = min(low for low, _ in ranges) if any(sum(ends) < 0 for ends in ranges) else 0
+    return number_axis(1.05 * low, 1.05 * max(high for _, high in ranges), label.text)
+
+
+def _trace_error_bar(
+    ends: tuple[float, float], axis: ChartAxis, place: float, cap: float
+) -> tuple[list[float], list[float]]:
+    """Return the coordinates along and across the axis. An end beyond the axis has no cap."""
+    low, first_cap = (ends[0], cap) if ends[0] >= axis.first else (axis.first, 0)
+    return [low] * 3 + [ends[1]] * 3, [place + offset for offset in (-first_cap, first_cap, 0, 0, -cap, cap)]

@@ -1,0 +1,188 @@
+"""`ab --paper`: writes figures as PDF and SVG, and the table of results as LaTeX and CSV."""
+
+import io
+import math
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from statistics import fmean
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports import plots
+from swarmlab.laboratory.reports.chart import ChartGrid
+from swarmlab.laboratory.reports.mean_charts import (
+    ArmMean,
+    MetricLabel,
+    bar_chart,
+    compute_means,
+    describe_means,
+    label_metric,
+    line_chart,
+)
+from swarmlab.laboratory.reports.overview import choose_table_metrics
+from swarmlab.laboratory.reports.report_text import format_number
+from swarmlab.laboratory.reports.sweep_charts import list_slices
+from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+
+#: Width of a figure in inches: one column of two.
+_WIDTH = 3.4
+_TIMES = ("decision_ms_p50", "decision_ms_p99")
+#: {table: how it begins}. Other files of these names are the user's.
+_BEGINNINGS = {"table.tex": "% swarmlab ", "table.csv": "workload,arm,role,verdict,"}
+_ESCAPES = {
+    **{sign: rf"\{sign}" for sign in "#$%&_{}"},
+    **{sign: f"${sign}$" for sign in "<>|"},
+    **{sign: f"{{{sign}}}" for sign in "[]*"},  # After a row's end, they would be its arguments.
+    "\\": r"\textbackslash{}",
+    "~": r"\textasciitilde{}",
+    "^": r"\textasciicircum{}",
+}
+
+
+class _PaperRow(NamedTuple):
+    """An arm on one workload."""
+
+    workload: str
+    arm: str
+    #: Empty for a baseline.
+    verdict: str
+    means: Mapping[str, ArmMean]
+    #: {one of `_TIMES`: its mean}
+    times: Mapping[str, float]
+
+    @property
+    def seeds(self) -> str:
+        """Those of the first metric, such as `1-4 6`."""
+        seeds = next((set(one.seeds) for one in self.means.values()), set[int]())
+        ends = (sorted(seed for seed in seeds if seed + step not in seeds) for step in (-1, 1))
+        return " ".join(str(low) if low == high else f"{low}-{high}" for low, high in zip(*ends, strict=True))
+
+
+def prepare_directory(directory: Path) -> None:
+    """Create the directory. Raises Unsupported without matplotlib, and StateError if it has a table of the user's."""
+    plots.require_matplotlib()
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, beginning in _BEGINNINGS.items():
+            if (path := directory / name).exists() and not path.read_bytes().startswith(beginning.encode()):
+                raise api.StateError(f"--paper: swarmlab has not written {path}, wanted: another directory")
+    except OSError as error:
+        raise api.StateError(f"--paper: {error.filename}: {error.strerror}, wanted: a writable directory") from error
+
+
+def write_paper(
+    directory: Path, sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]
+) -> list[str]:
+    """Write the files for a report for readers, and return their names. Raises StateError."""
+    comparisons = [one for report in sweep.reports for one in report.comparisons]
+    gated = [figure.effect.metric for one in comparisons for figure in one.gate_figures]
+    labels = {name: label_metric(sweep.reports, name) for name in (*gated, *choose_table_metrics(comparisons))}
+    rows = list(_list_rows(sweep, outcomes, list(labels)))
+    tables = {"table.tex": _to_latex(sweep, rows, labels), "table.csv": _to_csv(sweep, rows, list(labels))}
+    stems: list[str] = []
+    try:
+        for name, text in tables.items():
+            (directory / name).write_text(text, encoding="utf-8", errors="backslashreplace")
+        for title, grid in _list_figures(sweep, labels):
+            stem, figure = re.sub(r"\W+", "-", title, flags=re.ASCII).strip("-")[:100], plots.plot_charts(grid)
+            stems.append(f"{stem}--{len(stems)}" if stem in stems else stem)
+            for suffix in "pdf", "svg":
+                plots.save_figure(figure, directory / f"{stems[-1]}.{suffix}")
+    except OSError as error:
+        raise api.StateError(f"--paper: {error.filename or directory}: {error.strerror}") from error
+    return [*tables, *(f"{stem}.{{pdf,svg}}" for stem in stems)]
+
+
+def _list_figures(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> Iterator[tuple[str, ChartGrid]]:
+    slices, arms = list(list_slices(sweep.reports, sweep.workloads)), len(sweep.reports[0].plan.arms)
+    for metric, label in labels.items():
+        if not slices:
+            chart = bar_chart(sweep.reports[0], metric)
+            yield metric, ChartGrid([chart], 0.6 + 0.25 * arms, width=_WIDTH, is_narrow=True)
+        for one in slices if len(sweep.reports) > 1 else (one._replace(where="") for one in slices):
+            chart = line_chart(one, metric, label)
+            height = 2.3 + 0.1 * sum(bool(mark.label) for mark in chart.marks)
+            yield f"{metric} by {one.key} {one.where}", ChartGrid([chart], height, width=_WIDTH, is_narrow=True)
+
+
+def _list_rows(
+    sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]], metrics: Sequence[str]
+) -> Iterator[_PaperRow]:
+    for workload, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
+        columns = {metric: compute_means(report, metric) for metric in metrics}
+        verdicts = {one.candidate: one.verdict for one in report.comparisons}
+        for arm, own in runs.items():
+            times = {name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in _TIMES}
+            means = {metric: column[arm] for metric, column in columns.items() if arm in column}
+            yield _PaperRow(
+                workload, arm, verdicts.get(arm, ""), means, {name: fmean(ms) for name, ms in times.items() if ms}
+            )
+
+
+def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str]) -> str:
+    text, first = io.StringIO(), sweep.reports[0]
+    names = [metric + suffix for metric in metrics for suffix in ("", "_margin")]
+    write_csv_rows(text, [("workload", "arm", "role", "verdict", *names, *_TIMES, "seeds", "version", "command")])
+    for row in rows:
+        head = row.workload, row.arm, "candidate" if row.verdict else "baseline", row.verdict
+        numbers = [number for metric in metrics for number in row.means.get(metric, (None, None))[:2]]
+        write_csv_rows(text, [(*head, *numbers, *map(row.times.get, _TIMES), row.seeds, first.version, first.command)])
+    return text.getvalue()
+
+
+def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str, MetricLabel]) -> str:
+    first, skipped = sweep.reports[0], int(len(sweep.reports) == 1)
+    head = ["workload", "arm", *(label.text for label in labels.values()), "decision time (ms)", "verdict"]
+    body = [r"\toprule", " & ".join(map(_escape, head[skipped:])) + r" \\"]
+    for workload in sweep.workloads:
+        body.append(r"\midrule")
+        for row in (block := [row for row in rows if row.workload == workload]):
+            cells = [_escape(workload) if row is block[0] else "", _escape(row.arm)]
+            cells += [_format_cell(row, block, metric, label) for metric, label in labels.items()]
+            cells += [" / ".join(map(format_number, row.times.values())) or "--", row.verdict or "baseline"]
+            body.append(" & ".join(cells[skipped:]) + r" \\")
+    seeds = {row.workload: row.seeds for row in rows if row.means}
+    each = [*seeds.values()][:1] if len({*seeds.values()}) == 1 else [f"{own} ({on})" for on, own in seeds.items()]
+    caption = [
+        *dict.fromkeys(map(describe_means, sweep.reports)),
+        "The best mean is bold. A verdict is the worst of the paired tests against each baseline.",
+        "Decision time is the median / 99th percentile of a scheduling round.",
+        *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
+        f"Seeds {', '.join(each) or 'none'}; swarmlab {first.version}.",
+    ]
+    lines = [
+        f"% swarmlab {first.version}",
+        *(f"% {line}" for line in first.command.splitlines()),
+        r"% Needs \usepackage{booktabs,graphicx}.",
+        r"\begin{table*}",
+        r"\centering",
+        rf"\caption{{{_escape(' '.join(caption))}}}",
+        r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
+        rf"\begin{{tabular}}{{{'ll'[skipped:]}{'r' * (len(labels) + 1)}l}}",
+        *body,
+        r"\bottomrule",
+        r"\end{tabular}}",
+        r"\end{table*}",
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def _format_cell(row: _PaperRow, block: Sequence[_PaperRow], metric: str, label: MetricLabel) -> str:
+    """Return a mean and its margin. All of a block have the decimals that give the smallest mean three digits."""
+    if metric not in row.means:
+        return "--"
+    means = [label.factor * other.means[metric].mean for other in block if metric in other.means]
+    sizes = [abs(mean) for mean in means if mean] or [100]
+    decimals = max(0, 2 - math.floor(math.log10(max(min(sizes), max(sizes) / 10))))
+    mean, margin, _ = row.means[metric]
+    text, lowest, highest = (f"{value:.{decimals}f}" for value in (label.factor * mean, min(means), max(means)))
+    if lowest != highest and text == {"lower": lowest, "higher": highest}.get(label.better):
+        text = rf"\mathbf{{{text}}}"
+    return f"${text}$" if margin is None else rf"${text} \pm {label.factor * margin:.{decimals}f}$"
+
+
+def _escape(text: str) -> str:
+    return "".join(_ESCAPES.get(sign, sign if sign.isprintable() else " ") for sign in text)
