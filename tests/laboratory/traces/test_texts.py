@@ -28,7 +28,7 @@ from swarmlab.laboratory.traces.transforms import STEPS
 def digest(trace: Trace) -> str:
     """Return a digest of everything that affects a run."""
     columns = (trace.at, trace.kind, trace.lifetime, trace.batch)
-    words = repr((trace.kinds, trace.machines, trace.events)).replace(", rules=None", "").encode()
+    words = repr((trace.kinds, trace.machines, trace.events)).replace(", image='', rules=None", "").encode()
     return hashlib.sha256(b"".join(column.astype("<i8").tobytes() for column in columns) + words).hexdigest()[:16]
 
 

@@ -97,7 +97,7 @@ def read_kubernetes(path: Path, options: Mapping[str, str] | None = None) -> Tra
     if not isinstance(default_spread, bool):
         raise api.InvalidSpec(f"{path}: default-spread is {default_spread!r}, wanted: true or false")
     documents = (pair for file in list_files(path, report) for pair in read_documents(file))
-    objects = read_objects(documents, path, report, options.get("namespace", "default"))
+    objects = read_objects(documents, path, report, options)
     trace = _to_trace(objects, str(path), report, default_spread=default_spread)
     if not len(trace) and not trace.machines and (notes := trace.about.get("notes")):
         why = "; ".join(note.removeprefix(f"{path}: ") for note in notes)
@@ -335,6 +335,6 @@ READERS = {
         "Nodes and pods of Kubernetes, or manifests",
         lambda path, settings, _: read_kubernetes(path, settings.options),
         file=is_kubernetes,
-        options=("namespace", "default-spread"),
+        options=("namespace", "default-spread", "jobs", "skip"),
     )
 }

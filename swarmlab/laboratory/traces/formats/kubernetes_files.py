@@ -3,7 +3,7 @@
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -14,7 +14,7 @@ from swarmlab.formats.kubernetes.controllers import CONTROLLERS, LimitRange, Pod
 from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
-from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, has_nodes, list_documents
+from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, has_nodes, list_documents, read_documents
 from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
 
@@ -27,6 +27,14 @@ _DECLARING = (*CONTROLLERS, _AUTOSCALER, "LimitRange", "PriorityClass")
 _GROUPS = ("", "apps", "extensions", "batch", "autoscaling", "scheduling.k8s.io")
 _NAME = re.compile(r"[a-z0-9]([-.a-z0-9]*[a-z0-9])?")
 _HELM_HOOK = "helm.sh/hook"
+_CHART = "chart.yaml"
+#: {kind that changes the pods of others: the only group in which Kubernetes accepts it}
+_ONLY_GROUPS = {_AUTOSCALER: "autoscaling", "LimitRange": "", "PriorityClass": "scheduling.k8s.io"}
+#: Kinds for which common operators create pods, whatever their specs have.
+_OPERATED = (
+    *("Prometheus", "PrometheusAgent", "Alertmanager", "ThanosRuler", "Elasticsearch", "Kibana", "Kafka"),
+    *("RabbitmqCluster", "postgresql", "PostgresCluster", "HelmRelease", "HelmChart"),
+)
 
 
 class KubernetesObjects(NamedTuple):
@@ -83,14 +91,15 @@ class _FileObject(NamedTuple):
 
 
 def list_files(path: Path, report: SkippedRows) -> list[Path]:
-    """Return the file, or the documents of a folder. Unless these are an inventory, add the manifests below it.
+    """Return the file, or the documents of a folder or glob.
+
+    The manifests below a folder count, too, unless it is an inventory, or they have another form of its workloads.
 
     Raises:
         InvalidSpec: They are a chart or a kustomization. Only their tools can compute the objects.
     """
     files = list_documents(path)
-    is_dump = any(plain_name(file).startswith("nodes.") for file in files) and bool(find_dumped_pods(path))
-    if is_dump:
+    if path.is_dir() and any(plain_name(file).startswith("nodes.") for file in files) and find_dumped_pods(path):
         return files
     if path.is_dir():
         below = [file for file in find_manifests(path) if file.parent != path]
@@ -98,39 +107,78 @@ def list_files(path: Path, report: SkippedRows) -> list[Path]:
             if folders := join_names(dict.fromkeys(str(file.parent) for file in below)):
                 report.note(f"{path} is an inventory, so manifests below it count only if `+` adds them: {folders}")
             return files
-        files = list(dict.fromkeys([*files, *below]))
-    for file in sorted(files, key=lambda file: len(file.parts)):
-        name = plain_name(file)
-        if name in ("chart.yaml", "kustomization.yaml", "kustomization.yml"):
-            what, tool = (
-                ("a chart", "helm template") if name == "chart.yaml" else ("a kustomization", "kubectl kustomize")
-            )
-            command = f"{tool} {shlex.quote(str(file.parent))} > app.yaml"
-            raise api.InvalidSpec(f"{file}: {what}, wanted: the rendered manifests, as from: {command}")
+        below = [file for file in below if file not in files]
+        if below and not any(map(_needs_rendering, files)) and (own := _list_workloads(files)):
+            folders = join_names(str(file.parent) for file in below)
+            if any(map(_needs_rendering, below)) or own & _list_workloads(below):
+                report.note(f"{path}: subdirectories are left out, as by kubectl apply -f; `+` adds one: {folders}")
+                return files
+            report.note(f"{path}: subdirectories are included, unless the workload is '{path}/*': {folders}")
+        files += below
+    if unrendered := list(filter(_needs_rendering, files)):
+        raise api.InvalidSpec(_describe_rendering(path, unrendered))
     return files
 
 
+def _list_workloads(files: Sequence[Path]) -> set[tuple[str, ...]]:
+    """Return the namespaces and names of the controllers in these files."""
+    objects = _list_objects((pair for file in files for pair in read_documents(file)), "default")
+    return {item.key[1:] for item in objects if item.kind in CONTROLLERS}
+
+
+def _needs_rendering(file: Path) -> bool:
+    return plain_name(file) in (_CHART, "kustomization.yaml", "kustomization.yml")
+
+
+def _describe_rendering(path: Path, files: Sequence[Path]) -> str:
+    """Return the error with a command for each chart and kustomization that is no part of another one."""
+    charts = {file.parent for file in files if plain_name(file) == _CHART}
+    files = [file for file in files if charts.isdisjoint(file.parent.parents)]
+    parts = {
+        (file.parent / str(entry)).resolve()
+        for file in files
+        for _, document in read_documents(file)
+        for key in ("resources", "bases", "components")
+        if isinstance(document.get(key), list)
+        for entry in document[key]
+    }
+    files = [file for file in files if file.parent.resolve() not in parts] or files
+    commands = [
+        f"{'helm template' if plain_name(file) == _CHART else 'kubectl kustomize'} {shlex.quote(str(file.parent))}"
+        for file in files
+    ]
+    if len(files) == 1:
+        what = "a chart" if plain_name(files[0]) == _CHART else "a kustomization"
+        return f"{files[0]}: {what}, wanted: the rendered manifests, as from: {commands[0]} > app.yaml"
+    return (
+        f"{path}: {len(files)} charts or kustomizations, wanted: the rendered manifests. Render those that run on "
+        "one cluster, and use the workload 'app-*.yaml':"
+    ) + "".join(f"\n  {command} > app-{number}.yaml" for number, command in enumerate(commands, 1))
+
+
 def read_objects(
-    documents: Iterable[tuple[Path, Any]], path: Path, report: SkippedRows, namespace: str = "default"
+    documents: Iterable[tuple[Path, Any]], path: Path, report: SkippedRows, options: Mapping[str, str] | None = None
 ) -> KubernetesObjects:
     """Read objects, and lists of objects, each with its file. `report` gets what is left out of `path`.
 
-    `namespace` is that of the objects which name none.
+    `options` has the settings `namespace`, `jobs` and `skip`.
 
     Raises:
         InvalidSpec: An object is invalid, or two files declare it differently.
     """
+    options = options or {}
+    namespace, skipped = options.get("namespace", "default"), options.get("skip", "").replace(",", " ").split()
     if not _NAME.fullmatch(namespace):
         raise api.InvalidSpec(f"{path}: namespace is {namespace!r}, wanted: a name such as shop")
     found, others, seen = KubernetesObjects([], [], {}, Counter(), [], [], [], []), Counter[str](), ObjectFilter()
     declared: dict[tuple[str, ...], _FileObject] = {}
     pods: list[_FileObject] = []
-    foreign: list[str] = []
+    foreign: list[_FileObject] = []
     for item in _list_objects(documents, namespace):
         uid = str(item.metadata.get("uid", ""))
         is_new = seen.is_new(item.file, uid, *item.key)
-        if _is_unused_hook(item):
-            others["hook of Helm that no installation runs"] += is_new
+        if unused := item.kind if item.kind in skipped else _describe_unused(item):
+            others[unused] += is_new
         elif item.kind in _DECLARING and str(item.fields.get("apiVersion", "")).rpartition("/")[0] in _GROUPS:
             if is_new or not uid:
                 _declare(item, declared, report)
@@ -145,8 +193,8 @@ def read_objects(
             found.namespaces[metadata.name] = metadata.labels
         else:
             others[item.kind or "objects without a kind"] += 1
-            if not uid and _find(item.fields, "spec", "template", "spec", "containers"):
-                foreign.append(item.title)
+            if not uid and _has_operator_pods(item):
+                foreign.append(item)
     for item in pods:
         if declared and _is_declared_pod(item):
             template = {key: item.fields.get(key) for key in ("metadata", "spec")}
@@ -154,15 +202,18 @@ def read_objects(
         else:
             found.pods.append(item.convert(Pod))
             found.unknown_fields.update(str(key) for key in item.fields.get("spec") or () if key not in SPEC_FIELDS)
-    for item in declared.values():
+    for item in _without_setup_jobs(list(declared.values()), options.get("jobs"), path, report):
         _add_declared(item, found)
     if others:
         kinds = ", ".join(f"{number} {kind}" for kind, number in sorted(others.items()))
         report.note(f"{path}: other kinds are passed over: {kinds}")
     if foreign:
+        titles = sorted(item.title for item in foreign)
+        kinds = ",".join(sorted({*skipped, *(item.kind for item in foreign)}))
         report.doubt(
-            f"{path}: the pods of {join_names(sorted(foreign))} are left out, wanted: one of the kinds "
-            f"{', '.join(CONTROLLERS[:4])} of Kubernetes itself, or an export of the running pods"
+            f"{path}: the pods of {join_names(titles)} are left out, wanted: one of the kinds "
+            f"{', '.join(CONTROLLERS[:4])} of Kubernetes itself, or an export of the running pods; "
+            f"'{path}?skip={kinds}' does without them"
         )
     seen.report(path, report)
     return found
@@ -196,10 +247,36 @@ def _find(value: Any, *keys: str) -> Any:
     return value
 
 
-def _is_unused_hook(item: _FileObject) -> bool:
-    """Return whether `helm template` prints the object, although `helm install` would not create it."""
-    hooks = _find(item.metadata, "annotations", _HELM_HOOK)
-    return bool(hooks) and "install" not in str(hooks) and not item.metadata.get("uid")
+def _describe_unused(item: _FileObject) -> str:
+    """Return what the object is if an installation would not create it; else nothing."""
+    hooks, version = _find(item.metadata, "annotations", _HELM_HOOK), str(item.fields.get("apiVersion", ""))
+    if hooks and "install" not in str(hooks) and not item.metadata.get("uid"):
+        return "hook of Helm that no installation runs"
+    group = version.rpartition("/")[0]
+    if version and group in _GROUPS and _ONLY_GROUPS.get(item.kind, group) != group:
+        return f"{item.kind} whose apiVersion {version} Kubernetes refuses"
+    return ""
+
+
+def _has_operator_pods(item: _FileObject) -> bool:
+    """Return whether an operator creates pods for the object. A topic or a stream has replicas, too, but no size."""
+    has_count = any(_find(item.fields, "spec", key) for key in ("replicas", "instances", "members"))
+    has_size = any(_find(item.fields, "spec", *keys) for keys in (["resources"], ["image"], ["storage", "size"]))
+    has_template = bool(_find(item.fields, "spec", "template", "spec", "containers"))
+    return item.kind in _OPERATED or has_template or (has_count and has_size)
+
+
+def _without_setup_jobs(
+    items: list[_FileObject], setting: str | None, path: Path, report: SkippedRows
+) -> list[_FileObject]:
+    """Leave out the Jobs beside an application. They set it up and end, and then reserve nothing."""
+    if setting not in (None, "keep"):
+        raise api.InvalidSpec(f"{path}: jobs is {setting!r}, wanted: keep")
+    jobs = {item.key: item.title for item in items if item.kind == "Job" and not item.metadata.get("uid")}
+    if setting or not jobs or not any(item.kind in ("Deployment", "StatefulSet") for item in items):
+        return items
+    report.note(f"{path}: Jobs count as completed, unless you add ?jobs=keep: {join_names(jobs.values())}")
+    return [item for item in items if item.key not in jobs]
 
 
 def _is_declared_pod(item: _FileObject) -> bool:

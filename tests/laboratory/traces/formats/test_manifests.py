@@ -38,7 +38,7 @@ def a_controller(title, pod=None, annotations=None, metadata=None, **spec):
 
 def an_autoscaler(target, least, most):
     limits = {"scaleTargetRef": {"kind": "Deployment", "name": target}, "minReplicas": least, "maxReplicas": most}
-    return an_object(f"HorizontalPodAutoscaler {target}", limits)
+    return an_object(f"HorizontalPodAutoscaler {target}", limits, apiVersion="autoscaling/v2")
 
 
 def a_node(name, labels=None, **spec):
@@ -61,7 +61,7 @@ def numbers(trace):
 
 
 def test_each_kind_gives_the_pods_of_its_controller():
-    trace = read(
+    application = read(
         a_controller("Deployment web", replicas=4),
         a_controller("Deployment shop/web"),
         a_controller("Deployment off", replicas=0),
@@ -77,6 +77,9 @@ def test_each_kind_gives_the_pods_of_its_controller():
         an_object("CronJob nightly"),
         an_object("Service web"),
     )
+    trace = open_trace("app.yaml?jobs=keep")
+    assert numbers(trace).keys() - numbers(application).keys() == {"queue", "wide"}
+    assert "unless you add ?jobs=keep: Job wide" in application.about["notes"][0]
     assert numbers(trace) == {
         "db": 3,
         "gated": 1,
@@ -126,6 +129,7 @@ def test_requests_follow_from_limits_and_defaults_of_the_namespace(pod, wanted):
 
 def test_priorities_come_from_their_classes():
     classes = an_object("PriorityClass high", value=900), an_object("PriorityClass low", value=5, globalDefault=True)
+    classes = [one | {"apiVersion": "scheduling.k8s.io/v1"} for one in classes]
     named = [a_controller(f"Deployment {name}", {"priorityClassName": name}) for name in ("high", "lost")]
     trace = read(*classes, *named, a_controller("Deployment usual"))
     assert [kind.labels.get("swarmlab.priority") for kind in trace.kinds] == ["900", None, "5"]
@@ -261,6 +265,56 @@ def test_pods_that_only_an_operator_creates_are_a_doubt():
     trace = read(rollout, foreign, a_controller("Deployment web"))
     assert numbers(trace) == {"web": 1}
     assert "the pods of Rollout shop, StatefulSet db are left out" in trace.about["doubts"][0]
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "has_pods"),
+    [
+        ("Prometheus", {}, True),
+        ("Cluster", {"instances": 3, "storage": {"size": "1Gi"}}, True),
+        ("KafkaTopic", {"replicas": 3}, False),
+    ],
+)
+def test_an_operator_needs_no_pod_template(kind, spec, has_pods):
+    doubts = read(an_object(f"{kind} main", spec), a_controller("Deployment web")).about.get("doubts", [""])
+    assert (f"'app.yaml?skip={kind}'" in doubts[0]) == has_pods
+    assert "doubts" not in open_trace(f"app.yaml?skip={kind}").about
+
+
+def test_an_autoscaler_that_kubernetes_refuses_has_no_effect():
+    trace = read(a_controller("Deployment web"), an_autoscaler("web", 3, 5) | {"apiVersion": "v1"})
+    assert numbers(trace) == {"web": 1}
+    assert "whose apiVersion v1 Kubernetes refuses" in trace.about["notes"][0]
+
+
+@pytest.mark.parametrize(
+    ("file", "other"),
+    [
+        ("all.yaml", a_controller("Deployment web", replicas=5)),
+        ("old.yaml", a_controller("ReplicationController web")),
+        ("Chart.yaml", {"apiVersion": "v2"}),
+        ("compose.yaml", {"services": {"web": {"image": "web"}}}),
+    ],
+)
+def test_another_form_in_a_subdirectory_is_left_out(file, other):
+    write("app/web.yaml", a_controller("Deployment web", replicas=2))
+    write(f"app/other/{file}", other)
+    assert numbers(open_trace("app")) == {"web": 2}
+
+
+def test_each_chart_and_overlay_gets_its_command():
+    for chart in "a", "a/charts/part", "b":
+        write(f"site/{chart}/Chart.yaml", {"apiVersion": "v2"})
+    for name, resource in ("base", "web.yaml"), ("dev", "../base"), ("prod", "../base"):
+        write(f"site/{name}/kustomization.yaml", {"resources": [resource]})
+    with pytest.raises(InvalidSpec) as error:
+        open_trace("site")
+    assert str(error.value).split("\n  ")[1:] == [
+        "helm template site/a > app-1.yaml",
+        "helm template site/b > app-2.yaml",
+        "kubectl kustomize site/dev > app-3.yaml",
+        "kubectl kustomize site/prod > app-4.yaml",
+    ]
 
 
 WEB = yaml.safe_dump(a_controller("Deployment web"))
