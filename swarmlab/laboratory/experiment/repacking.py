@@ -278,6 +278,11 @@ def _unmet_everywhere(constraints: Sequence[str], selector: Sequence[Expression]
         if item.equal and item.key.startswith(NODE_LABELS)
     ]
     hint = f" (labels follow the size of made-up machines: 10x4cpu/16GiB@{','.join(labels)})" if labels else ""
+    if names := [item.value for item in unmet if item.equal and item.key.lower() == "node.hostname"]:
+        hint += (
+            f" (to name machines, give --cluster a CSV file with the header name,cpus,memory and rows such as "
+            f"{names[0]},4,16GiB, or the output of docker node inspect)"
+        )
     return f"; no machine meets {', '.join(map(str, unmet))}{hint}" if unmet else ""
 
 

@@ -15,6 +15,7 @@ decisions.jsonl[.gz] decision log, one JSON object per line
 import csv
 import gzip
 import hashlib
+import os
 import platform
 import re
 import shutil
@@ -32,6 +33,7 @@ from swarmlab.laboratory.experiment.measures import better_direction
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.sources import path_of
+from swarmlab.laboratory.traces.text_files import expand_glob, is_glob
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import is_file, split_spec
@@ -218,14 +220,23 @@ def _inputs(run: Run) -> dict[str, str]:
     for word in words:
         # FORMAT:PATH, PATH:CLASS, or a path.
         for text in (word, word.partition(":")[2], word.rpartition(":")[0]):
-            path = path_of(text) if text else None
-            if path is not None:
-                files = sorted(each for each in path.rglob("*") if each.is_file()) if path.is_dir() else [path]
+            if files := _list_files(text) or _list_files(text.partition("?")[0]):
                 for file in files:
                     with file.open("rb") as opened:
                         found[str(file)] = hashlib.file_digest(opened, "sha256").hexdigest()
                 break
     return found
+
+
+def _list_files(text: str) -> list[Path]:
+    """Return the readable files of a path or a glob; none for any other text."""
+    if text and (path := path_of(text)):
+        files = sorted(path.rglob("*")) if path.is_dir() else [path]
+        return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
+    try:
+        return expand_glob(Path(text)) if is_glob(Path(text)) else []
+    except api.NotFound:
+        return []
 
 
 def _move_log(log: Path, directory: Path) -> None:

@@ -1,6 +1,7 @@
 """Reads the JSON and YAML documents of inventories and manifests."""
 
 import json
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +11,7 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name, read_text
+from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 _BLANK = re.compile(r"\s*")
@@ -25,6 +26,8 @@ _CONTROLLER = re.compile(
 #: Bytes of a file that show whether it is a manifest.
 _START = 1 << 16
 _ENDINGS = (".json", ".yaml", ".yml")
+#: The settings of dashboards and proxies have `services`, too, but none of these keys.
+_SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include)["']? *:""")
 
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
@@ -51,11 +54,30 @@ def has_nodes_or_pods(start: str) -> bool:
 
 def find_manifests(folder: Path) -> Iterator[Path]:
     """Yield the files with objects of Kubernetes in a folder and below it, except in hidden folders."""
+    for file in _walk_documents(folder):
+        if is_kubernetes(_read_start(file)) or plain_name(file).startswith("kustomization."):
+            yield file
+
+
+def find_stacks(path: Path) -> list[Path]:
+    """Return the stack files that a glob matches, or those in a directory and below it that are not hidden."""
+    files = expand_glob(path) if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
+    return [file for file in files if is_stack(start := _read_start(file)) and _SERVICE_KEY.search(start)]
+
+
+def _walk_documents(folder: Path) -> Iterator[Path]:
     for file in sorted(folder.iterdir()):
         if file.is_dir():
-            yield from () if file.name.startswith(".") or file.is_symlink() else find_manifests(file)
-        elif _is_document(file) and (is_kubernetes(_read_start(file)) or plain_name(file).startswith("kustomization.")):
+            # The data of a container often lies beside its stack, and belongs to another user.
+            if not (file.name.startswith(".") or file.is_symlink()) and os.access(file, os.R_OK | os.X_OK):
+                yield from _walk_documents(file)
+        elif _is_document(file):
             yield file
+
+
+def has_pods(file: Path) -> bool:
+    """Return whether a file has pods or their controllers. The settings of Grafana also have an `apiVersion`."""
+    return has_nodes_or_pods(start := _read_start(file)) or _CONTROLLER.search(start) is not None
 
 
 def has_nodes(file: Path) -> bool:
@@ -75,7 +97,9 @@ def _is_document(file: Path) -> bool:
 
 
 def list_documents(path: Path) -> list[Path]:
-    """Return the file itself, or the JSON and YAML files of a folder."""
+    """Return the file itself, or the JSON and YAML files of a folder or glob."""
+    if is_glob(path):
+        return list(filter(_is_document, expand_glob(path)))
     return [*filter(_is_document, sorted(path.iterdir())), *find_dumped_pods(path)] if path.is_dir() else [path]
 
 

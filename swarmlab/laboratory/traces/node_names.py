@@ -1,7 +1,7 @@
 """Finds the machines for the names that logs, series and inventories give to nodes."""
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from swarmlab.laboratory.traces.trace import NO_NODE, TraceMachine
 
@@ -44,15 +44,18 @@ def match_names(names: Sequence[str], machines: Sequence[str]) -> list[int]:
     return found
 
 
-def resolve_aliases(names: Sequence[str], machines: Sequence[TraceMachine]) -> list[str]:
-    """Return the names, with that of a machine in place of its id or address. A shared address names none."""
+def resolve_aliases(names: Sequence[str], machines: Sequence[TraceMachine], ids: Mapping[str, str]) -> list[str]:
+    """Return the names, with that of a machine in place of its id or address. A shared address names none.
+
+    `ids` is `TraceStart.node_ids`. An id takes precedence, since an address may be that of an overlay network.
+    """
     owners: dict[str, set[str]] = {}
     for machine in machines:
         for alias in machine.aliases:
             owners.setdefault(alias, set()).add(machine.name)
     found = []
     for name in names:
-        own = owners.get(name) or owners.get(_PORT.sub("", name).strip("[]"), set())
+        own = owners.get(ids.get(name, name)) or owners.get(name) or owners.get(_PORT.sub("", name).strip("[]"), set())
         found.append(min(own) if len(own) == 1 else name)
     return found
 

@@ -71,6 +71,7 @@ def join_starts(one: Trace, other: Trace) -> dict[str, Any]:
         has_machines=any(start.has_machines for start in starts),
         has_newcomers=any(trace.start.has_newcomers if trace.start else len(trace) for trace in (one, other)),
         containers={name: node for start in starts for name, node in start.containers.items()},
+        node_ids={name: node for start in starts for name, node in start.node_ids.items()},
         doubt=next(filter(None, (start.doubt for start in starts)), ""),
         others=tuple(others),
         without_others=next(filter(None, (start.without_others for start in starts)), ""),
@@ -107,6 +108,7 @@ def bind_start(trace: Trace, report: SkippedRows, *, keeps_tasks: bool) -> Trace
         start,
         names=tuple(machine.name for machine in trace.machines),
         has_machines=True,
+        node_ids={},
         doubt="",
         others=tuple(one for one in others if one[0] != NO_NODE),
     )
@@ -135,7 +137,7 @@ def _find_machines(trace: Trace, start: TraceStart, report: SkippedRows) -> list
         if lacking := join_names(name for name in start.names if name not in by_name):
             report.note(f"The cluster lacks nodes of {start.source}, so the strategy places their tasks: {lacking}")
         return places
-    places = match_names(resolve_aliases(start.names, trace.machines), machines)
+    places = match_names(resolve_aliases(start.names, trace.machines, start.node_ids), machines)
     if len(start.names) == 1:  # One log may as well hold those of all nodes, or come from a laptop.
         return [0] if len(machines) == 1 else places
     has_real_names, matched = not is_shape(trace.machines), [place for place in places if place != NO_NODE]

@@ -1,9 +1,11 @@
 """Reads text files as people save and publish them: plain, compressed or alone in an archive, in any encoding."""
 
 import bz2
+import glob
 import gzip
 import io
 import lzma
+import os
 import tarfile
 import zipfile
 import zlib
@@ -93,6 +95,20 @@ def plain_name(path: Path) -> str:
     while name.endswith(_PACKED):
         name = name.rpartition(".")[0]
     return name
+
+
+def is_glob(path: Path) -> bool:
+    """Return whether a path is a pattern with `*` or `[...]`. In a workload, `?` begins the settings."""
+    return ("*" in str(path) or "[" in str(path)) and not os.path.lexists(path)
+
+
+def expand_glob(path: Path) -> list[Path]:
+    """Return the sorted files that a pattern matches. Raises NotFound if there are none."""
+    # Unlike `Path.glob`, it takes absolute patterns, and skips hidden files as a shell does.
+    matches = map(Path, glob.glob(os.path.expanduser(path), recursive=True))  # noqa: PTH111, PTH207
+    if not (files := sorted({file for file in matches if file.is_file()})):
+        raise api.NotFound(f"{path}: no file matches")
+    return files
 
 
 def find_file(folder: Path, *names: str) -> Path | None:

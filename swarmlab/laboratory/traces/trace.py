@@ -115,6 +115,8 @@ class TraceStart(api.Value, frozen=True, kw_only=True):
     has_machines: bool = False
     #: {pod or task of an inventory: the name of its node}, by which samples find their nodes.
     containers: Mapping[str, str] = field(default_factory=dict)
+    #: {name: the id of its node in a swarm}, as far as the labels of series show it.
+    node_ids: Mapping[str, str] = field(default_factory=dict)
     #: Whether another source or a step has added tasks, which come to the running ones.
     has_newcomers: bool = False
     #: Why a comparison cannot begin with this placement, and what to change.
@@ -307,6 +309,8 @@ LISTED_IN_NOTE = 5
 UNIT_ADVICE = "usage_unit_advice"
 #: Key of `Trace.about`: {service of a stack file: its `container_name`, or nothing}.
 STACK_SERVICES = "stack_services"
+#: Words in the names of stack files that do not name the stack.
+STACK_WORDS = ("docker", "compose", "stack", "swarm")
 #: Largest share of a user's table that may be lost without a doubt.
 MOST_LOST = 0.1
 #: End of the note about columns that the simulation itself does not act on.

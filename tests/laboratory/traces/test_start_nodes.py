@@ -316,3 +316,27 @@ def test_a_task_has_its_new_node_while_the_rate_of_its_old_container_goes_on(old
 def test_the_advice_to_skip_other_containers_is_quoted_for_a_shell():
     write_log("it's.txt", replicas("shop_web", (1, 2)) | {"video": 1.5})
     assert shlex.split(open_trace("shop.yml + it's.txt").start.without_others) == ["it's.txt?skip=name:video*"]
+
+
+def test_the_id_of_a_node_takes_precedence_over_an_overlay_address():
+    write_docker_nodes(a="10.0.0.1", b="10.0.0.2", c="10.0.0.3")
+    label, nodes = "container_label_com_docker_swarm_node_id", [("idc", 1), ("idc", 7), ("idb", 9)]
+    series = [
+        ({"name": f"shop_web.{slot}.x", label: node, "instance": f"10.0.0.{host}:8080"}, {0: 1, 1: 1})
+        for slot, (node, host) in enumerate(nodes, 1)
+    ]
+    write_answer("cpu", *series)
+    write_json(open_trace("shop.yml + cpu"), Path("saved.json"))
+    assert place("shop.yml + cpu", "nodes.json") == place("saved.json", "nodes.json") == {"c": 2, "b": 1}
+    assert place("shop.yml + cpu?machine=10.0.0.9:a", "nodes.json") == {"c": 2, "a": 1}
+
+
+def test_one_sample_of_each_node_needs_no_time():
+    for node, slots in ("node1", [3]), ("node2", []), ("node3", [1, 2]):
+        rows = "".join(f"shop_web.{slot}.x   50.00%   80MiB / 4GiB\n" for slot in slots)
+        Path(node).write_text(f"NAME   CPU %   MEM USAGE / LIMIT\n{rows}")
+    trace, _, doubts = bind("shop.yml + node1 + node2 + node3")
+    assert (count_on_nodes(trace), doubts) == ({"shop_web": {"node-1": 1, "node-3": 2}}, "")
+    Path("node1").write_text(Path("node1").read_text() * 2)
+    with pytest.raises(api.InvalidSpec, match="the samples have no times"):
+        open_trace("shop.yml + node1")

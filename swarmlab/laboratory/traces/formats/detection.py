@@ -14,7 +14,7 @@ from swarmlab import api
 from swarmlab.laboratory.traces.column_names import TableSettings, parse_settings
 from swarmlab.laboratory.traces.distributions import PortableRandom
 from swarmlab.laboratory.traces.log_times import LATEST_START
-from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name, read_text
+from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
@@ -98,11 +98,13 @@ def has_prefix(names: set[str], *words: str) -> bool:
 
 
 def locate_trace(path: Path) -> tuple[str, Path]:
-    """Return the format of a file or folder, and the path to read: a folder may have its only trace in one file.
+    """Return the format of a file, folder or glob, and the path to read: a folder may have its trace in one file.
 
     Raises:
         InvalidSpec: No format matches, or several do.
     """
+    if is_glob(path):
+        return _detect_glob(path), path
     # The other formats need slow imports.
     by_name = ["swf"] if plain_name(path).endswith((".swf", ".gwf")) else []
     if by_name and path.is_file() and find_reader("swf").file(read_text(path, START)):
@@ -118,7 +120,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         # Some publishers name the folder after the table, and its files by their numbers.
         whole = names | {path.resolve().name.lower()} if has_prefix(names, "part-", "0000") else names
         found = {name: path for name in FORMATS if name != STACK and find_reader(name).folder(whole)}
-        found = found or _with_manifests(_formats_inside(files, path), path)
+        found = found or _with_manifests(_with_stacks(_formats_inside(files, path), path), path)
         seen = ", ".join(file.name for file in files[:5]) or "nothing"
     elif is_recording(path):
         return RECORDING, path
@@ -129,7 +131,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
             _refuse_scenario(path, start)
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if found.keys() == {STACK, USAGE}:
-        raise api.InvalidSpec(f"{path}: a stack and usage, wanted: their files, as in '{found[STACK]} + FILE'")
+        raise api.InvalidSpec(f"{path}: a stack and usage, wanted: both named, as in '{STACK}:{path} + FILE'")
     if len(found) > 1:
         first = next(iter(found))
         raise api.InvalidSpec(f"{path}: files of {' and '.join(found)}, wanted: one format, as in {first}:{path}")
@@ -144,11 +146,39 @@ def locate_trace(path: Path) -> tuple[str, Path]:
 def _refuse_scenario(path: Path, start: str) -> None:
     from swarmlab.laboratory.traces.documents import has_scenario_keys
 
-    if path.suffix in (".yml", ".yaml") and has_scenario_keys(start):
+    if path.suffix.lower() in (".yml", ".yaml") and has_scenario_keys(start):
         raise api.InvalidSpec(
             f"{path}: a scenario, wanted: a trace, a stack or manifests. A scenario has no list of tasks, and takes "
             f"no steps or other sources; run it with: swarmlab sim run --workload {shlex.quote(str(path))}"
         )
+
+
+def _detect_glob(path: Path) -> str:
+    """Return the format of the files that a pattern matches. Settings of other programs may be among them."""
+    from swarmlab.laboratory.traces.documents import find_stacks, has_pods
+
+    files = expand_glob(path)
+    has_stacks, has_manifests = bool(find_stacks(path)), any(map(has_pods, files))
+    if has_stacks and has_manifests:
+        raise api.InvalidSpec(f"{path}: stacks and manifests, wanted: '{STACK}:{path}' or '{KUBERNETES}:{path}'")
+    name = STACK if has_stacks else KUBERNETES if has_manifests else locate_trace(files[0])[0]
+    if name not in (STACK, KUBERNETES, USAGE):
+        raise api.InvalidSpec(f"{path}: a glob of {name}, wanted: stacks, manifests or usage; join other files with +")
+    return name
+
+
+def _with_stacks(found: dict[str, Path], folder: Path) -> dict[str, Path]:
+    """Return the formats of a folder with all its stacks, unless they lie beside another workload."""
+    from swarmlab.laboratory.traces.documents import find_manifests, find_stacks, has_pods
+
+    if found.keys() - {STACK, USAGE} or not (stacks := find_stacks(folder)):
+        return found
+    # An application may come in both forms. The files nearer to the top count.
+    depth = min(len(file.parts) for file in stacks)
+    rival = min((len(file.parts) for file in find_manifests(folder) if has_pods(file)), default=depth + 1)
+    if rival < depth or (rival == depth and STACK not in found):
+        return {name: path for name, path in found.items() if name != STACK}
+    return {**found, STACK: folder}
 
 
 def _with_manifests(found: dict[str, Path], folder: Path) -> dict[str, Path]:
@@ -182,10 +212,10 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
 
     found: dict[str, list[Path]] = {}
     for file in files[:MOST_FILES]:
-        first = next((inside for inside in sorted(file.iterdir()) if inside.is_file()), file) if file.is_dir() else file
         try:
+            first = next(filter(Path.is_file, sorted(file.iterdir())), file) if file.is_dir() else file
             start = read_text(first, START)
-        except (api.InvalidSpec, api.NotFound):
+        except (api.InvalidSpec, api.NotFound, PermissionError):
             continue
         for name in _formats_of(start):
             if name != KUBERNETES or has_nodes_or_pods(start):

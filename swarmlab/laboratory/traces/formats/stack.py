@@ -1,4 +1,4 @@
-"""A stack file as a workload."""
+"""Stack files as a workload."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -20,7 +20,9 @@ from swarmlab.formats.notation.errors import CommandError
 from swarmlab.laboratory.traces.cluster_objects import service_rules, task_kind
 from swarmlab.laboratory.traces.documents import is_stack
 from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.formats.stack_directory import find_conflicts, format_skip, name_stacks, select_stacks
 from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.text_files import is_glob
 from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
 from swarmlab.scheduling.rebalancer.guards.rules import NODE_NETWORKS
@@ -33,24 +35,30 @@ _UNUSED_KEYS = {
     *(REFUSED_KEYS.keys() - {"extends", "gpus", "volumes_from", "volume_driver", "provider"}),
 }
 _DECIDING = re.compile(r"\.(deploy\.(placement|resources|mode|replicas)|x-swarmlab-affinity)")
+#: A stack, and {service: its container_name}.
+_ReadStack = tuple[Stack, dict[str, str]]
 
 
 def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
-    """Return the services of a stack file. All arrive at 0, and a global one has one task until it gets machines.
+    """Return the services of a stack file, or of those in a directory or glob.
+
+    All arrive at 0, and a global one has one task until it gets machines.
 
     Raises:
-        InvalidSpec: The file is invalid; the message begins with FILE:LINE: KEY.
+        InvalidSpec: A file is invalid, which the message names as FILE:LINE: KEY, or two cannot run together.
     """
-    name = options.get("name") or stack_name(str(path))
     report, kinds, counts = SkippedRows(), list[TaskKind](), list[int]()
-    overrides = options["override"].split(",") if "override" in options else []
-    stack, containers = _read_services(path, name, overrides, report)
-    for spec in (request.spec for request in stack.services):
-        if api.mode_of(spec).is_job:
-            report.note(f"{path}: the job {spec.annotations.name} is left out, since its running time is unknown")
-        else:
-            kinds.append(_to_kind(spec, stack))
-            counts.append(spec.replicated.replicas if spec.replicated is not None else 1)
+    containers: dict[str, str] = {}
+    stacks = _read_stacks(path, options, report)
+    for file, (stack, names) in stacks.items():
+        containers |= names
+        for spec in (request.spec for request in stack.services):
+            if api.mode_of(spec).is_job:
+                report.note(f"{file}: the job {spec.annotations.name} is left out, since its running time is unknown")
+            else:
+                kinds.append(_to_kind(spec, stack))
+                counts.append(spec.replicated.replicas if spec.replicated is not None else 1)
+    name = "+".join(stack.name for stack, _ in stacks.values())
     if not 0 < sum(counts) <= MAX_TASKS:
         raise api.InvalidSpec(f"{path}: its services have {sum(counts):,} replicas, wanted: 1 to {MAX_TASKS:,}")
     kind = np.repeat(np.arange(len(kinds), dtype=np.int32), counts)
@@ -59,8 +67,39 @@ def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
     return build_trace(name, kinds, at, kind, at + ENDLESS, kind, about=about)
 
 
-def _read_services(path: Path, name: str, overrides: list[str], report: SkippedRows) -> tuple[Stack, dict[str, str]]:
-    """Return the stack without the unused keys, and {service: its container_name}."""
+def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) -> dict[Path, _ReadStack]:
+    """Return the stack of each file. One error names all files that are in the way, and the setting that skips them."""
+    has_many, skip = path.is_dir() or is_glob(path), options.get("skip", "")
+    if skip and not has_many:
+        raise api.InvalidSpec(f"{path}: skip={skip} on a single file, wanted: a directory or a glob")
+    files = select_stacks(path, skip) if has_many else [path]
+    if len(files) == 1:
+        overrides = options["override"].split(",") if "override" in options else []
+        return {files[0]: _read_services(files[0], options.get("name") or stack_name(str(files[0])), overrides, report)}
+    if setting := next((key for key in ("name", "override") if key in options), ""):
+        raise api.InvalidSpec(
+            f"{path}: {len(files)} stacks, wanted: one for the setting {setting}, as in "
+            f"'{path}?skip=FILE + FILE?{setting}={options[setting]}'"
+        )
+    names, stacks, errors = name_stacks(files), {}, {}
+    report.note(f"{path} has {len(files)} stacks: {', '.join(names.values())}")
+    for file, name in names.items():
+        try:
+            stacks[file] = _read_services(file, name, [], report)
+        except api.InvalidSpec as error:
+            errors[file] = str(error)
+    errors |= find_conflicts({file: stack for file, (stack, _) in stacks.items()})
+    if not errors:
+        return stacks
+    lines = [f"{path}: {len(errors)} of {len(files)} stack files cannot be used:", *map("  {}".format, errors.values())]
+    if others := [file for file in files if file not in errors]:
+        patterns = ",".join(filter(None, [skip, *format_skip(list(errors), others)]))
+        lines.append(f"Fix them, or leave out those that you do not deploy: 'stack:{path}?skip={patterns}'")
+    raise api.InvalidSpec("\n".join(lines))
+
+
+def _read_services(path: Path, name: str, overrides: list[str], report: SkippedRows) -> _ReadStack:
+    """Return the stack without the unused keys."""
     document = None
     try:
         document = load_document(str(path), None, overrides)
@@ -126,6 +165,6 @@ READERS = {
         "Services of a stack file or Compose file",
         lambda path, settings, _: read_workload(path, settings.options),
         file=is_stack,
-        options=("name", "override"),
+        options=("name", "override", "skip"),
     )
 }

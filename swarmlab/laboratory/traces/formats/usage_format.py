@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
 from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
 from swarmlab.laboratory.traces.tables import first_row, has_columns
-from swarmlab.laboratory.traces.text_files import plain_name, read_text
+from swarmlab.laboratory.traces.text_files import expand_glob, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
 from swarmlab.laboratory.traces.usage.assignment import with_samples
 from swarmlab.laboratory.traces.usage.owners import tasks_by_name
@@ -52,9 +52,9 @@ def is_usage(start: str) -> bool:
 
 
 def read_usage_files(path: Path, settings: TableSettings) -> list[UsageSamples]:
-    """Read a file of usage, or all tables in a folder and below it. Raises the same as `read_samples`."""
+    """Read a file or glob of usage, or all tables in a folder and below it. Raises the same as `read_samples`."""
     if not path.is_dir():
-        return [read_samples(path, settings)]
+        return [read_samples(file, settings) for file in (expand_glob(path) if is_glob(path) else [path])]
     files = [file for file in sorted(path.rglob("[!.]*")) if file.is_file() and plain_name(file).endswith(_TABLES)]
     if not files:
         raise api.NotFound(f"{path}: no file of usage, wanted: names that end in {', '.join(_TABLES)}")

@@ -151,7 +151,7 @@ def with_start(
     nodes = {file.node for file in files} | {name.node for file in files for name in file.names}
     names = sorted(nodes - {""}, key=api.natural_sort_key)
     if trace.start and trace.start.containers:
-        return _with_inventory(trace, replace(trace.start, others=()), names, sightings)
+        return _with_inventory(trace, replace(trace.start, others=(), node_ids=_find_ids(files)), names, sightings)
     if not names:
         return replace(trace, start=trace.start and replace(trace.start, others=())), {}
     places = {name: place for place, name in enumerate(names)}
@@ -169,8 +169,15 @@ def with_start(
         report.note(f"Tasks that changed their node have the last one: {len(moved):,} of {join_names(moved)}")
     doubt = f"More containers of {join_names(crowded)} run than the workload has replicas; give it as many"
     source = "the logs" if any(file.node for file in files) else "the labels of the samples"
-    start = TraceStart(names=tuple(names), source=source, doubt=doubt if crowded else "")
+    start = TraceStart(names=tuple(names), source=source, node_ids=_find_ids(files), doubt=doubt if crowded else "")
     return replace(trace, start=start, node=column), places
+
+
+def _find_ids(files: Sequence[UsageSamples]) -> dict[str, str]:
+    """Return `TraceStart.node_ids`, without the addresses that several nodes have had."""
+    pairs = sorted({pair for file in files for pair in file.table.about.get("node_ids", ()) if all(pair)})
+    uses = Counter(name for name, _ in pairs)
+    return {name: node_id for name, node_id in pairs if uses[name] == 1}
 
 
 def _runs_to_the_end(sighting: Sighting, files: Sequence[UsageSamples]) -> bool:
@@ -193,7 +200,7 @@ def _with_inventory(
     # The containers that both have show which node an address is.
     votes = Counter((one.name.node, find_node(one.name)) for own in sightings.values() for one in own if one.name.node)
     of_files = {node: place for (node, place), _ in reversed(votes.most_common()) if place != NO_NODE}
-    matches = match_names(resolve_aliases(nodes, trace.machines), names)
+    matches = match_names(resolve_aliases(nodes, trace.machines, start.node_ids), names)
     of_files |= {node: place for node, place in zip(nodes, matches, strict=True) if place != NO_NODE}
     column, free = np.full(len(trace), NO_NODE, np.int32), dict[int, Counter[int]]()
     kinds, others = trace.kind.tolist(), []

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.laboratory.traces.trace import STACK_SERVICES, Trace
+from swarmlab.laboratory.traces.trace import STACK_SERVICES, STACK_WORDS, Trace
 from swarmlab.laboratory.traces.usage.command_log import RANDOM_LETTER
 from swarmlab.laboratory.traces.usage.samples import SeriesName
 
@@ -85,6 +85,7 @@ def find_owners(
     full |= {
         _normalize(own): name for name, own in trace.about.get(STACK_SERVICES, {}).items() if own and name in services
     }
+    full = _list_spellings(trace, services) | full
     short = _short_names(trace, services)
     found: dict[SeriesName, SeriesOwner] = {}
     #: {name of a stack, project or namespace: the owners if it is the right one}
@@ -114,6 +115,20 @@ def find_owners(
     for namespace in dict.fromkeys(series.namespace for series in names):  # A workload may span several.
         found |= _choose_prefix({namespace: by_prefix.get(_normalize(namespace), {})}, found)
     return _choose_prefix(by_prefix, found) | found
+
+
+def _list_spellings(trace: Trace, services: Mapping[str, object]) -> dict[str, str]:
+    """Return {other name: service} for several stacks: `shop-stack.yml` may run as `shop` or as `shop-stack`."""
+    stacks = {kind.name: kind.labels[STACK_LABEL] for kind in trace.kinds if STACK_LABEL in kind.labels}
+    if STACK_SERVICES not in trace.about or len(set(stacks.values())) < 2:
+        return {}
+    return {
+        _normalize(spelling + name.removeprefix(stack)): name
+        for name, stack in stacks.items()
+        if name in services
+        for word in STACK_WORDS
+        for spelling in (f"{stack}-{word}", f"{word}-{stack}")
+    }
 
 
 def _has_name(series: SeriesName, owner: SeriesOwner) -> bool:

@@ -294,6 +294,9 @@ def _open_table(path: Path, settings: TableSettings, log: CommandLog) -> TextTab
         table.add_column("at", list(map(" ".join, zip(table.texts("date"), table.texts("at"), strict=True))))
     elif "at" not in table and "every" not in settings.options and (column := _find_dates(table)):
         table.use_columns(at=column)
+    elif "at" not in table and "every" not in settings.options and _is_snapshot(table):
+        log.times = {0: "0"}
+        table.add_column("at", log.times_of(table.lines))
     if is_bitbrains(start):
         convert_bitbrains(table)
     elif "service" not in table and "task" in table:
@@ -302,6 +305,13 @@ def _open_table(path: Path, settings: TableSettings, log: CommandLog) -> TextTab
     elif "at" in table and not any(column in table for column in ("service", "cpus", "memory")):
         return stack_columns(table)
     return table
+
+
+def _is_snapshot(table: TextTable) -> bool:
+    """Return whether a table is the output of one call of `docker stats` or `kubectl top`, which needs no time."""
+    keys = set(zip(*map(table.peek, ("service", "namespace", "part", "node")), strict=True))
+    has_units = all(_CPU_UNIT.fullmatch(cell) for cell in table.peek("cpus"))
+    return "service" in table and len(keys) == len(table) and (has_units or _is_docker_stats(table))
 
 
 def _find_dates(table: TextTable) -> str:

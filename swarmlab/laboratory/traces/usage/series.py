@@ -18,10 +18,11 @@ from swarmlab.laboratory.traces.trace import SkippedRows
 
 #: Stands for the numbers of all series in a setting: `cpus=value:%`.
 VALUE = "value"
+_NODE_ID = "container_label_com_docker_swarm_node_id"
 #: Labels that name the node of a series, the most readable one first.
 _NODE_LABELS = (
     *("node", "node_name", "nodename", "kubernetes_io_hostname", "kubernetes_node", "hostname", "host", "instance"),
-    "container_label_com_docker_swarm_node_id",
+    _NODE_ID,
 )
 #: Labels that name a task or its service, the most exact one first.
 _NAME_LABELS = (
@@ -169,6 +170,7 @@ def _to_table(source: TextTable, series: Sequence[UsageSeries], usual: str) -> T
     table = source.with_rows(columns, lines)
     table.headers |= {name: VALUE for name in _WORDS if name in table}
     table.about["has_pods"] = any(_find_part(one.labels)[0] for one in series)
+    table.about["node_ids"] = {(one.labels.get(node_label, ""), one.labels.get(_NODE_ID, "")) for one in series}
     table.about["has_only_places"] = all(map(_is_of_place, series))
     table.units = {"at": source.units.get("at", ("", ""))}
     if all("_bytes" in one.labels.get("__name__", "") for one in series):

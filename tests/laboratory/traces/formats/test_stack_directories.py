@@ -1,0 +1,90 @@
+"""A directory or a glob of stack files as a workload."""
+
+from pathlib import Path
+
+import pytest
+from laboratory.measured_clusters import replicas, write_log
+
+from swarmlab.api import InvalidSpec
+from swarmlab.laboratory.traces.sources import is_recorded, open_trace
+
+WEB = "services: {web: {image: nginx}}"
+PUBLISHED = "services: {web: {image: nginx, ports: ['80:80']}}"
+
+
+@pytest.fixture(autouse=True)
+def in_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(files):
+    for name, text in files.items():
+        Path("lab", name).parent.mkdir(parents=True, exist_ok=True)
+        Path("lab", name).write_text(text)
+
+
+def list_services(workload):
+    return sorted(kind.name for kind in open_trace(workload).kinds)
+
+
+@pytest.mark.parametrize(
+    ("files", "stacks"),
+    [
+        ("a.yml b.YAML", "a b"),
+        ("a-stack.yml stack-b.yml c.compose.yaml", "a b c"),
+        ("a/docker-stack.yml b/docker-stack.yml x/y/c/compose.yml", "a b c"),
+        ("a/app.yml b/app.yml", "a-app b-app"),
+        ("a/db/stack.yml b/db/stack.yml", "a-db b-db"),
+        ("a-stack.yml", "a-stack"),
+    ],
+)
+def test_each_file_is_a_stack_among_the_settings_of_programs(files, stacks):
+    write(dict.fromkeys([*files.split(), ".git/old.yml", ".ci.yml", "old.yml.disabled"], WEB))
+    write({"a/README.md": "# A", "grafana/sources.yml": "apiVersion: 1", "homer.yml": "services: [{name: a}]"})
+    assert list_services("lab") == [f"{stack}_web" for stack in stacks.split()]
+    assert not is_recorded("lab")
+
+
+def test_a_directory_equals_its_joined_files():
+    write({"a.yml": PUBLISHED, "b.yml": "services: {db: {image: db, scale: 3}}"})
+    write({"off.yml": "services: {db: {image: db, scale: 0}}"})
+    one, other = map(open_trace, ("lab", "lab/a.yml + lab/b.yml"))
+    assert (one.kinds, list(one.kind), list(one.batch)) == (other.kinds, list(other.kind), list(other.batch))
+
+
+def test_one_error_names_all_obstacles_and_a_workload_without_them():
+    write({"a/compose.yml": WEB, "a/compose.dev.yml": WEB, "b.yml": PUBLISHED, "c/compose.yml": PUBLISHED})
+    write({"compose.yml": "services: {db: {image: db, scale: many}}", "old/d.yml": WEB})
+    with pytest.raises(InvalidSpec) as error:
+        open_trace("lab?skip=old")
+    for words in "3 of 5", "lab/compose.yml:1", "variant of lab/a/compose.yml", "lab/b.yml also publishes port 80":
+        assert words in str(error.value)
+    assert list_services(str(error.value).split("'")[-2]) == ["a_web", "b_web"]
+
+
+def test_stacks_may_share_a_host_port():
+    text = "services: {web: {image: a, ports: [{target: 80, published: 80, mode: host}]}}"
+    write({"a.yml": text, "b.yml": text})
+    assert list_services("lab") == ["a_web", "b_web"]
+
+
+@pytest.mark.parametrize(
+    ("workload", "message"),
+    [
+        ("lab?skip=c.yml", "skip=c.yml matches no stack file"),
+        ("lab?skip=.", "matches no stack file"),
+        ("lab?skip=*", "no stack file is left"),
+        ("lab?name=x", "2 stacks, wanted: one for the setting name"),
+        ("lab/a.yml?skip=x", "wanted: a directory or a glob"),
+    ],
+)
+def test_a_setting_without_an_effect_is_refused(workload, message):
+    write({"a.yml": WEB, "b.yml": WEB})
+    with pytest.raises(InvalidSpec, match=message):
+        open_trace(workload)
+
+
+def test_usage_finds_a_stack_under_the_whole_name_of_its_file():
+    write({"a-stack.yml": WEB, "b-stack.yml": WEB})
+    write_log("node1.txt", replicas("a_web", [1]) | replicas("b-stack_web", [1]))
+    assert sorted(open_trace("lab + node1.txt").curve) == [0, 1]
