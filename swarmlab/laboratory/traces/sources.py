@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 SWARM = "swarm"
 
 _STEPS_WITH_NODES = ("machines", "labels", "failures", "services")
+_UNNAMED_STACK = re.compile(r"(?:stack:)?((?:[^?*\[]*/)?docker-stack\.ya?ml)(?:\?override=[^&]*)?")
 _JOINTS = re.compile(r"\s*(\|)\s*|\s+(\+)\s+")
 
 
@@ -96,7 +97,7 @@ def split_workload(text: str) -> list[tuple[str, str]]:
 
 
 def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluster: str) -> Trace:
-    pieces = split_workload(text)
+    pieces = _with_stack_names(split_workload(text))
     found: Trace | None = None
     samples: list[UsageSamples] = []
     for place, (joint, piece) in enumerate(pieces):
@@ -116,6 +117,18 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
     if progress:
         progress(1.0)
     return found
+
+
+def _with_stack_names(pieces: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Name several `docker-stack.yml` after their directories. A single one keeps the name that `run` gives it."""
+    files = {piece: Path(match[1]) for _, piece in pieces if (match := _UNNAMED_STACK.fullmatch(piece))}
+    if len(files) < 2:
+        return pieces
+    from swarmlab.laboratory.traces.formats.stack_directory import name_stacks
+
+    names = name_stacks(list(files.values()))
+    named = {piece: f"{piece}{'&' if '?' in piece else '?'}name={names[file]}" for piece, file in files.items()}
+    return [(joint, named.get(piece, piece)) for joint, piece in pieces]
 
 
 def _with_usage(trace: Trace | None, samples: "Sequence[UsageSamples]") -> Trace:
@@ -219,10 +232,10 @@ def _events_on(machines: tuple[TraceMachine, ...], trace: Trace) -> tuple[Machin
 def is_scenario(workload: str) -> bool:
     """Return whether the value of `--workload` names a scenario: a YAML file that is not of Docker or Kubernetes."""
     path = Path(workload)
-    if path.suffix not in (".yml", ".yaml") or workload.startswith(("kubernetes:", "stack:")):
+    if path.suffix.lower() not in (".yml", ".yaml") or workload.startswith(("kubernetes:", "stack:")):
         return False
     if not path_of(workload):
-        return len(split_workload(workload)) == 1 and "?" not in workload
+        return len(split_workload(workload)) == 1 and not re.search(r"[?*\[]", workload)
     from swarmlab.laboratory.traces.documents import is_kubernetes, is_stack
     from swarmlab.laboratory.traces.formats.detection import START
     from swarmlab.laboratory.traces.text_files import read_text
@@ -335,8 +348,9 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
 
 
 def _locate(text: str) -> tuple[str, Path, str]:
-    """Return the format, the path and the settings of a source that is a file or folder."""
+    """Return the format, the path and the settings of a source that is a file, folder or glob."""
     from swarmlab.laboratory.traces.formats.detection import FORMATS, GENERAL, USAGE, locate_trace
+    from swarmlab.laboratory.traces.text_files import is_glob
 
     path = path_of(text)
     word, sign, rest = text.partition(":")
@@ -345,7 +359,7 @@ def _locate(text: str) -> tuple[str, Path, str]:
     if not path and not path_of(rest if named else text):
         # Settings follow after "?", which a path may contain, too.
         file, _, settings = (rest if named else text).partition("?")
-        path = None if named else path_of(file)
+        path = None if named else Path(file) if is_glob(Path(file)) else path_of(file)
         rest = file
     if path or named:
         name, path = locate_trace(path) if path else (word, Path(rest).expanduser())

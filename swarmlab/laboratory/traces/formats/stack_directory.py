@@ -53,7 +53,7 @@ def name_stacks(files: Sequence[Path]) -> dict[Path, str]:
     prefixes = {file: list(file.parents)[0 if words[file] else 1 :] for file in files}
     while True:
         uses = Counter(name for name, _ in {(names[file].lower(), file.parent) for file in files})
-        shared = [file for file in files if uses[names[file].lower()] > 1 and prefixes[file]]
+        shared = [file for file in names if uses[names[file].lower()] > 1 and prefixes[file]]
         if not shared:
             return names
         names |= {file: f"{_name_directory(prefixes[file].pop(0))}-{names[file]}" for file in shared}

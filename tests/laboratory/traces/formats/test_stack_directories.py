@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from laboratory.measured_clusters import replicas, write_log
 
-from swarmlab.api import InvalidSpec
-from swarmlab.laboratory.traces.sources import is_recorded, open_trace
+from swarmlab.api import InvalidSpec, NotFound
+from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_trace
 
 WEB = "services: {web: {image: nginx}}"
 PUBLISHED = "services: {web: {image: nginx, ports: ['80:80']}}"
@@ -62,6 +62,34 @@ def test_one_error_names_all_obstacles_and_a_workload_without_them():
     assert list_services(str(error.value).split("'")[-2]) == ["a_web", "b_web"]
 
 
+@pytest.mark.parametrize(
+    "workload",
+    [
+        "lab/[ab]/*.yml",
+        "stack:lab/*/*.yml",
+        "lab/**/*.yml?skip=c.yml",
+        "lab/a/docker-stack.yml + lab/b/docker-stack.yml",
+    ],
+)
+def test_some_stacks_can_be_selected(workload):
+    write({"a/docker-stack.yml": WEB, "a/rules.yml": "groups: []", "b/docker-stack.yml": WEB, "c.yml": WEB})
+    assert (list_services(workload), is_scenario(workload)) == (["a_web", "b_web"], False)
+
+
+def test_a_glob_has_one_format():
+    manifest = "kind: Deployment\nmetadata: {name: api}\nspec: {template: {spec: {containers: [{}]}}}"
+    write({"a.yml": WEB, "b.yaml": manifest, "c.csv": "arrival,cpus\n0,1\n"})
+    assert list_services("lab/*.yaml") == ["api"]
+    for workload, message in ("lab/*", "stacks and manifests"), ("lab/*.csv", "of csv"), ("x/*", "no file matches"):
+        with pytest.raises((InvalidSpec, NotFound), match=message):
+            open_trace(workload)
+
+
+def test_the_suffix_of_a_scenario_may_have_capitals():
+    write({"DAY.YML": "nodes: {w1: {}}"})
+    assert is_scenario("lab/DAY.YML")
+
+
 def test_stacks_may_share_a_host_port():
     text = "services: {web: {image: a, ports: [{target: 80, published: 80, mode: host}]}}"
     write({"a.yml": text, "b.yml": text})
@@ -87,4 +115,4 @@ def test_a_setting_without_an_effect_is_refused(workload, message):
 def test_usage_finds_a_stack_under_the_whole_name_of_its_file():
     write({"a-stack.yml": WEB, "b-stack.yml": WEB})
     write_log("node1.txt", replicas("a_web", [1]) | replicas("b-stack_web", [1]))
-    assert sorted(open_trace("lab + node1.txt").curve) == [0, 1]
+    assert sorted(open_trace("lab + node*.txt").curve) == [0, 1]
