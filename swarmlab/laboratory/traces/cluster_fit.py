@@ -45,7 +45,7 @@ def describe_missing_load(trace: Trace) -> str:
 
 
 def _with_manager(trace: Trace, report: SkippedRows) -> Trace:
-    """Every swarm has a manager, so unless some machine has a role, those whose tasks need one are, or the first."""
+    """Every swarm has a manager, so unless some machine has a role, those that its services need are."""
 
     def find_kinds(*endings: str) -> list[int]:
         return [
@@ -61,7 +61,8 @@ def _with_manager(trace: Trace, report: SkippedRows) -> Trace:
     if not kinds or any(ROLE in machine.labels for machine in trace.machines):
         return trace
     machines, workers = list(trace.machines), find_machines(find_kinds(f"{ROLE} == worker", f"{ROLE} != manager"))
-    managers = find_machines(kinds) or [min(set(range(len(machines))).difference(workers), default=0)]
+    free = [place for place in range(len(machines)) if place not in workers] or [0]
+    managers = find_machines(kinds) or _choose_managers(trace, kinds, free)
     for place in managers:
         machines[place] = replace(machines[place], labels={**machines[place].labels, ROLE: "manager"})
     report.note(
@@ -70,6 +71,18 @@ def _with_manager(trace: Trace, report: SkippedRows) -> Trace:
         f"the label {ROLE}=manager chooses others"
     )
     return replace(trace, machines=tuple(machines))
+
+
+def _choose_managers(trace: Trace, kinds: list[int], free: list[int]) -> list[int]:
+    """Return the first of the `free` machines that give each kind a manager which meets its other constraints."""
+    suitable, managers = [], set[int]()
+    for kind in kinds:
+        constraints = [text for text in trace.kinds[kind].constraints if ROLE not in text]
+        suitable.append([place for place in free if suits_machine(constraints, trace.machines[place])] or free)
+    for places in sorted(suitable, key=len):
+        if managers.isdisjoint(places):
+            managers.add(places[0])
+    return sorted(managers)
 
 
 def _with_global_tasks(trace: Trace) -> Trace:

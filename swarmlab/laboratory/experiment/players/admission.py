@@ -59,7 +59,6 @@ def find_rejected(
     counts = np.bincount(trace.kind[arrives], minlength=len(specs))
     wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
     refused = find_unplaceable(wanted, nodes, host, [kind.labels for kind in trace.kinds])
-    notes = [_describe_refusal(trace.kinds[kind], int(counts[kind]), why, nodes) for kind, why in refused.items()]
     mask = np.isin(trace.kind, list(refused)) & arrives
     # A global service may be meant for other machines, unless it was measured.
     used = (
@@ -69,7 +68,18 @@ def find_rejected(
     )
     optional = {kind.name for place, kind in enumerate(trace.kinds) if is_global(kind) and place not in used}
     needed = set(trace.about.get(STACK_SERVICES, ())) - optional
-    doubts = [note for kind, note in zip(refused, notes, strict=True) if trace.kinds[kind].name in needed]
+    # The services of a stack often lack the same label, and then share a note.
+    alike: dict[object, list[int]] = {}
+    for kind, why in refused.items():
+        own = trace.kinds[kind]
+        alike.setdefault((why, own.resources.generic) if own.name in needed else kind, []).append(kind)
+    notes, doubts = [], []
+    for kind, *others in alike.values():
+        notes.append(_describe_refusal(trace.kinds[kind], int(counts[kind]), refused[kind], nodes))
+        if others:
+            notes[-1] += f"; the same applies to {join_names(trace.kinds[other].name for other in others)}"
+        if trace.kinds[kind].name in needed:
+            doubts.append(notes[-1])
     if not trace.jobs:
         return RejectedTasks(mask, notes, doubts)
     view = empty_view(nodes, (), host, EPOCH)

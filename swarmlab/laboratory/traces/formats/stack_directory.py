@@ -25,7 +25,7 @@ def select_stacks(path: Path, skip: str) -> list[Path]:
             )
         skipped.update(matches)
     if len(skipped) == len(files):
-        raise api.InvalidSpec(f"{path}: no stack file{' is left' * bool(files)}, wanted: a YAML file with services")
+        raise api.InvalidSpec(f"{path}: no stack file{' is left' if files else ''}, wanted: a YAML file with services")
     return [file for file in files if file not in skipped]
 
 

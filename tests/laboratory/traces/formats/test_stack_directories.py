@@ -6,6 +6,8 @@ import pytest
 from laboratory.measured_clusters import replicas, write_log
 
 from swarmlab.api import InvalidSpec, NotFound
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_trace
 
 WEB = "services: {web: {image: nginx}}"
@@ -88,6 +90,16 @@ def test_a_glob_has_one_format():
 def test_the_suffix_of_a_scenario_may_have_capitals():
     write({"DAY.YML": "nodes: {w1: {}}"})
     assert is_scenario("lab/DAY.YML")
+
+
+def test_one_step_gives_pinned_services_their_machine():
+    pinned = "services: {web: {deploy: {placement: {constraints: [node.hostname==nas, node.role==manager]}}}}"
+    write({"a.yml": pinned, "b.yml": pinned})
+    (doubt,) = simulate(Run(workload="lab", cluster="2x1cpu/1GiB", strategy="spread")).doubts
+    assert "header name,cpus,memory and rows such as nas,4,16GiB" in doubt
+    assert doubt.endswith("the same applies to b_web")
+    Path("nodes.csv").write_text("name,cpus,memory\ndesk,4,4GiB\nnas,4,16GiB\n")
+    assert not simulate(Run(workload="lab", cluster="nodes.csv", strategy="spread")).doubts
 
 
 def test_stacks_may_share_a_host_port():
