@@ -12,8 +12,6 @@ _HUB_PREFIX = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 
 #: Image of a simulated task whose workload names none.
 NO_IMAGE = "workload"
-#: Label of a simulated service: the volumes that its image declares, separated by commas; or that the lookup failed.
-IMAGE_VOLUMES, UNKNOWN_VOLUMES = "swarmlab.image.volumes", "?"
 
 
 class DigestRequest(NamedTuple):

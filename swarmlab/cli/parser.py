@@ -305,6 +305,15 @@ def add_limits(parser: Parser) -> None:
     )
 
 
+def add_platform(parser: Parser) -> None:
+    """Add `--platform`."""
+    parser.value(
+        "--platform",
+        ("docker", "kubernetes", "swarmlab"),
+        "platform whose rules are simulated (default: that of the workload)",
+    )
+
+
 def add_move_time(parser: Parser) -> None:
     """Add `--move-time`."""
     parser.value("--move-time", "DURATION", "time for which a task that moves loads both nodes (default 0)", span)

@@ -3,7 +3,10 @@
 from typing import NamedTuple
 
 from swarmlab.attached.kubernetes.pod_index import PodIndex
-from swarmlab.attached.kubernetes.workload_index import ReplicaSet, WorkloadIndex
+from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
+from swarmlab.formats.kubernetes.workload_objects import (
+    ReplicaSet,
+)
 
 
 class LackingPods(NamedTuple):

@@ -7,21 +7,23 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import GATE
-from swarmlab.attached.kubernetes.pod_index import STATELESS, OwnerKey, PodFacts, PodIndex
-from swarmlab.attached.kubernetes.released_pods import HASH, RELEASED
-from swarmlab.attached.kubernetes.workload_index import (
+from swarmlab.attached.kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached.kubernetes.released_pods import HASH
+from swarmlab.attached.kubernetes.workload_index import WorkloadIndex, find_selecting_groups
+from swarmlab.formats.kubernetes.objects import Labels
+from swarmlab.formats.kubernetes.protections import (
+    find_budget_protection,
+    find_misplaced_label,
+    find_service_protection,
+)
+from swarmlab.formats.kubernetes.workload_objects import (
     Deployment,
     DisruptionBudget,
     KubernetesService,
     ReplicaSet,
-    WorkloadIndex,
     WorkloadObject,
-    find_selecting_groups,
 )
-from swarmlab.formats.kubernetes.objects import Labels
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import MoveRules
-from swarmlab.plugin.move_rules import NODE_ADDRESS
 from swarmlab.scheduling.moves import (
     ORDER,
     PROMISE_EXTENSION,
@@ -63,30 +65,9 @@ def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:
         return f"the {min(unread)} cannot be read, and may be about it"
     replica_set = workloads.replica_sets.get(pod.owner)
     new_labels = pod.labels if replica_set is None else replica_set.spec.template.metadata.labels
-    for service in workloads.services_of(pod.namespace, pod.labels):
-        name = service.metadata.name
-        if HASH in service.spec.selector:
-            return f"the Service {name} selects it by {HASH}, and would lose it during a move"
-        if lacking := service.spec.selector.items() - new_labels.items():
-            return f"the Service {name} selects it by {'='.join(min(lacking))}, which its pod template does not have"
-        if service.spec.local_policy and not pod.can_leave_address:
-            return (
-                f"the Service {name} has {service.spec.local_policy} Local, so it answers only on the nodes of its "
-                f"pods; in the pod template, {MoveRules.ALLOW}={NODE_ADDRESS} lets it move"
-            )
-    budgets = workloads.budgets_of(pod.namespace, pod.labels)
-    released = {key: value for key, value in pod.labels.items() if key != HASH} | {RELEASED: "true"}
-    later = workloads.budgets_of(pod.namespace, released)
-    if budgets != later:
-        name = next(each.metadata.name for each in (*budgets, *later) if (each in budgets) != (each in later))
-        return f"the disruption budget {name} selects by {HASH}, and would not hold during a move"
-    if len(budgets) > 1:
-        names = " and ".join(each.metadata.name for each in budgets[:2])
-        return f"the disruption budgets {names} both select it, and Kubernetes evicts no such pod"
-    for budget in budgets:
-        if budget.spec.max_unavailable in (0, "0%") or budget.spec.min_available == "100%":
-            return f"the disruption budget {budget.metadata.name} forbids all evictions"
-    return ""
+    services = workloads.services_of(pod.namespace, pod.labels)
+    why = find_service_protection(services, new_labels, can_leave_address=pod.can_leave_address)
+    return why or find_budget_protection(workloads.budgets.group((pod.namespace, "")), pod.labels)
 
 
 def _find_shortage(budget: DisruptionBudget) -> str:
@@ -98,16 +79,6 @@ def _find_shortage(budget: DisruptionBudget) -> str:
         return f"the disruption budget {name} has not been computed yet"
     if status.current_healthy < status.desired_healthy:
         return f"the disruption budget {name} needs {status.desired_healthy} ready pods, and has fewer"
-    return ""
-
-
-def _find_misplaced_label(deployment: Deployment, replica_set: ReplicaSet) -> str:
-    """Return a label about moves that the Deployment itself has, and its pods have not."""
-    harmless = {(MoveRules.POLICY, "auto"), *((MoveRules.STATEFUL, word) for word in STATELESS)}
-    in_template = replica_set.spec.template.metadata.move_labels
-    for key, value in deployment.metadata.move_labels:
-        if (key, value.lower()) not in harmless and (key, value) not in in_template:
-            return f"its Deployment says {key}={value}; labels about moves belong into the pod template"
     return ""
 
 
@@ -197,7 +168,7 @@ def _find_objection(
         return "its Deployment or ReplicaSet is being deleted"
     if HASH not in replica_set.spec.selector.match_labels or HASH in deployment.spec.selector.match_labels:
         return f"its ReplicaSet does not differ from its Deployment by the label {HASH}, so no pod can leave it"
-    if why := _find_misplaced_label(deployment, replica_set):
+    if why := find_misplaced_label(deployment.metadata, replica_set.spec.template.metadata):
         return why
     if workloads.is_rolling(deployment, replica_set):
         return ROLLOUT

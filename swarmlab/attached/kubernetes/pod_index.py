@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -19,15 +18,16 @@ from swarmlab.attached.kubernetes.released_pods import (
 )
 from swarmlab.formats.kubernetes.decoding import to_instant
 from swarmlab.formats.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition, Quantity
-from swarmlab.formats.kubernetes.staying_pods import explain_owner, find_eviction_ban, find_objection, read_allowed
-from swarmlab.plugin import MoveRules
+from swarmlab.formats.kubernetes.staying_pods import (
+    explain_owner,
+    find_eviction_ban,
+    find_objection,
+    find_veto,
+    read_allowed,
+)
+from swarmlab.formats.kubernetes.workload_objects import OwnerKey as OwnerKey
 from swarmlab.plugin.move_rules import NODE_ADDRESS
 
-#: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
-OwnerKey: TypeAlias = tuple[str, str]
-
-#: The values of `MoveRules.STATEFUL` that keep no pod.
-STATELESS = ("false", "0", "no")
 _NOTHING: Mapping[str, str] = MappingProxyType({})
 
 
@@ -150,15 +150,6 @@ def _has_restarted(pod: Pod) -> bool:
     sidecars = {each.name for each in pod.spec.init_containers if each.restart_policy == "Always"}
     lasting = (each for each in pod.status.init_container_statuses if each.name in sidecars)
     return any(each.restart_count for each in (*lasting, *pod.status.container_statuses))
-
-
-def find_veto(pod: Pod) -> str:
-    """Return the label or annotation of swarmlab that forbids moves of this pod; empty if it has none."""
-    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, STATELESS)):
-        for value in (pod.metadata.labels.get(key), pod.metadata.annotations.get(key)):
-            if value is not None and str(value).lower() not in harmless:
-                return f"it has {key}={value}"
-    return ""
 
 
 class PodIndex:

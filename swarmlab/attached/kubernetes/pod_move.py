@@ -42,7 +42,11 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.attached.kubernetes.move_promises import ROLLOUT, find_protection, has_ready_replicas
 from swarmlab.attached.kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
 from swarmlab.attached.kubernetes.released_pods import HASH, ReleaseNote, to_suffix
-from swarmlab.attached.kubernetes.workload_index import Deployment, ReplicaSet, WorkloadIndex
+from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
+from swarmlab.formats.kubernetes.workload_objects import (
+    Deployment,
+    ReplicaSet,
+)
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.scheduling.moves import MOVE_TIMEOUT, FailureScope

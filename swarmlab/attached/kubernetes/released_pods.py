@@ -18,10 +18,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import KubernetesRequest, patch_request, pod_path
 from swarmlab.formats.kubernetes.objects import OwnerReference, Pod
+from swarmlab.formats.kubernetes.protections import RELEASED as RELEASED
 
 HASH = "pod-template-hash"
-#: Label of a released pod, with which people find it.
-RELEASED = "swarmlab.io/released"
 #: Annotation of a released pod: its `ReleaseNote` as JSON.
 MOVE = "swarmlab.io/move"
 #: Annotation of a surplus pod: its earlier deletion cost, or an empty text.

@@ -22,10 +22,10 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached.kubernetes.pod_index import find_veto
 from swarmlab.control_plane.manager.controlapi.services import find_invalid_labels
 from swarmlab.formats.kubernetes.objects import Labels, Pod
 from swarmlab.formats.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
+from swarmlab.formats.kubernetes.staying_pods import find_veto
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
 from swarmlab.formats.kubernetes.workloads import (
     POLICY_LABELS,

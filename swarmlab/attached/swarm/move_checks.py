@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 
 from swarmlab import api
-from swarmlab.attached.swarm.promises import find_objection, is_removable
+from swarmlab.attached.swarm.promises import find_objection
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.service_move import MoveRequest
 from swarmlab.framework.store import Snapshot
@@ -19,6 +19,7 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
     find_misplaced_sibling,
     has_siblings,
 )
+from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable
 from swarmlab.scheduling.rebalancer.state import load_state
 
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.

@@ -1,44 +1,19 @@
 """What the Docker mover can promise for a service. Pure functions on Docker's JSON."""
 
-import json
-import re
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from swarmlab import api
-from swarmlab.api.quantities import format_duration
-from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
-from swarmlab.formats.docker_json import service_from_json
-from swarmlab.plugin import MoveRules
-from swarmlab.scheduling.facts.mounts import find_own_name, find_shared_writes
-from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
-
-#: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
-#: some seconds after that creation.
-LONGEST_GRACE = api.Duration(55 * api.SECOND)
-_DEFAULT_GRACE = 10 * api.SECOND
-#: Docker's default time before the first health check; and the shortest one that a plan mentions.
-_DEFAULT_CHECK, _LONG_CHECK = 30 * api.SECOND, 10 * api.SECOND
+from swarmlab.scheduling.moves import MovePromise
+from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable, make_spec_promise
 
 _NO_PLACEMENT = (
     "its spec has no Placement, and Docker's managers crash for good if one is added and later omitted; any constraint "
     "in the service's definition lets it move"
 )
-_USES_SLOT = (
-    f"its spec uses the slot number, and two tasks have the same one during a move; {ORDER}={STOP_FIRST} avoids that"
-)
-_LONG_GRACE = (
-    "it has to stop first and may need more than 55s for that, but Docker starts the new task after a minute; shorten "
-    f"its stop grace period, or set {ORDER}={START_FIRST} if two tasks may run together"
-)
-_COPIED_ORDER = "an update during the move would stop a second replica first, although its updates start first"
-#: What a deployment during a move costs, whatever the mover does; see `_find_deployment_risk`.
-_ROLLED_BACK = (
-    "if a deployment of its stack is rolled back during a move, Docker may stop the old task before the new one runs"
-)
-_TWO_MISSING = "a deployment during a move would stop a second replica, since both stop first"
-_SLOT = re.compile(r"\{\{[^}]*\.Slot\b")
 
 
 def make_promise(
@@ -54,64 +29,12 @@ def make_promise(
     """
     spec = to_owner_spec(reading.spec)
     removes = can_remove and is_removable(spec)
-    refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
-    grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
-    if (_DEFAULT_GRACE if grace is None else grace) > LONGEST_GRACE:
-        refused[STOP_FIRST] = _LONG_GRACE
     deployed, recent = None if removes else _deployed_at(reading), ""
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
-    copies_order = not removes and _has_safer_updates(spec)
-    container, labels = spec["TaskTemplate"].get("ContainerSpec") or {}, spec.get("Labels") or {}
-    writes = (
-        bool(container.get("Mounts")) and find_shared_writes(service_from_json(reading.service).spec.task) is not None
-    )
-    risk, on_request = _find_deployment_risk(spec, writes=writes), recent
-    if copies_order:
-        on_request = f"{_COPIED_ORDER}; move it with 'swarmlab rebalance apply', or remove its label {ORDER}"
-    elif risk and labels.get(MoveRules.POLICY) != "auto" and labels.get(ORDER) != STOP_FIRST:
-        on_request = (
-            f"{risk}; move it with 'swarmlab rebalance apply', or accept that with the label {MoveRules.POLICY}=auto"
-        )
-    own_name = find_own_name(container.get("Hostname") or "", *(container.get("Env") or ())) if writes else ""
-    wait = _find_check_interval(spec)
-    notes = {
-        "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
-        _COPIED_ORDER: copies_order,
-        risk: bool(risk),
-        f"{own_name} changes with the move, so the new task misses any data that is kept under that name": bool(
-            own_name
-        ),
-        "a new task may start before the old one has ended": removes,
-        "a new registry login after the move restarts the moved task once": not removes,
-        f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
-    }
-    return MovePromise(
-        objection=str(find_objection(reading, removes=removes) or ""),
-        only_on_request=on_request,
-        refused_orders=refused,
-        # The order of its updates does not count: stop-first is Docker's default.
-        default_order=START_FIRST,
-        prepares_first=False,
-        picks_task=True,
-        edits_placement=not removes,
-        removes_task=removes,
-        notes=tuple(note for note, holds in notes.items() if holds),
-    )
-
-
-def is_removable(spec: Json) -> bool:
-    """Return whether a move may remove a task, and leave the spec as it is.
-
-    SwarmKit then starts the new task while the old one still stops, so the two must not share a volume or a name. And
-    it chooses the node, which is good enough only for one of several replicas.
-    """
-    template = spec["TaskTemplate"]
-    has_mounts = bool((template.get("ContainerSpec") or {}).get("Mounts"))
-    needs_no_steering = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1 or template.get("Placement") is None
-    stops_first = (spec.get("Labels") or {}).get(ORDER) == STOP_FIRST
-    return stops_first and needs_no_steering and not has_mounts and not _uses_slot(spec)
+    promise = make_spec_promise(spec, removes=removes, recent=recent)
+    return replace(promise, objection=str(find_objection(reading, removes=removes) or ""))
 
 
 def find_objection(reading: ServiceReading, *, removes: bool = False) -> api.Reason | None:
@@ -134,43 +57,6 @@ def find_objection(reading: ServiceReading, *, removes: bool = False) -> api.Rea
     if not removes and (len(running) != replicas or len(live) != replicas):
         return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
     return None
-
-
-def _find_deployment_risk(spec: Json, *, writes: bool) -> str:
-    """Return how a deployment during a move lacks one more replica than without it; empty if it does not.
-
-    `docker stack deploy` replaces the whole spec, and Docker acts on it before the mover can. `writes`: to a mount.
-    """
-    update, labels = spec.get("UpdateConfig") or {}, spec.get("Labels") or {}
-    has_several = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
-    if update.get("Order") != START_FIRST:
-        if not has_several:  # The deployment stops the only replica by itself.
-            return ""
-        if labels.get(ORDER, STOP_FIRST if writes else START_FIRST) == STOP_FIRST:
-            return _TWO_MISSING
-    return _ROLLED_BACK if _is_rolled_back(update, labels) and labels.get(ORDER) != STOP_FIRST else ""
-
-
-def _is_rolled_back(update: Json, labels: Json) -> bool:
-    return update.get("FailureAction") == "rollback" and STACK_LABEL in labels
-
-
-def _has_safer_updates(spec: Json) -> bool:
-    """Return whether the updates of several replicas start first, while their moves stop first."""
-    orders = (spec.get("UpdateConfig") or {}).get("Order"), (spec.get("Labels") or {}).get(ORDER)
-    return orders == (START_FIRST, STOP_FIRST) and spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
-
-
-def _find_check_interval(spec: Json) -> api.Duration:
-    """Return the interval of the health check in the spec of a service with one replica; 0 for any other."""
-    check = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("Healthcheck") or {}
-    is_single = spec["Mode"].get("Replicated", {}).get("Replicas") == 1
-    has_check = (check.get("Test") or ["NONE"])[0] != "NONE"
-    return api.Duration((check.get("Interval") or _DEFAULT_CHECK) if is_single and has_check else 0)
-
-
-def _uses_slot(spec: Json) -> bool:
-    return bool(_SLOT.search(json.dumps(spec["TaskTemplate"])))
 
 
 def _deployed_at(reading: ServiceReading) -> api.Instant | None:

@@ -33,6 +33,7 @@ from swarmlab.scheduling.orchestrator.jobs import JobsOrchestrator
 from swarmlab.scheduling.orchestrator.services import GlobalOrchestrator
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns
+from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 if TYPE_CHECKING:
@@ -152,6 +153,7 @@ class VirtualCluster(VirtualManager):
         images: Facts of images, besides those that the tasks of `state` have.
         moves: Whether tasks may move. If not, there is no rebalancer.
         wrap_scheduler: Wraps the scheduler, for example to measure its time.
+        placing_host: Places the tasks, if `host` only moves and measures them.
     """
 
     def __init__(
@@ -169,14 +171,19 @@ class VirtualCluster(VirtualManager):
         images: KnownImages | None = None,
         moves: bool = True,
         wrap_scheduler: Callable[[Component], Component] = lambda component: component,
+        placing_host: Host | None = None,
     ) -> None:
         host.real_time = False
+        #: The columns of `current_view`, if those of the scheduler have the terms of other plugins.
+        self._own_columns = None
+        if placing_host is not None:
+            placing_host.real_time, self._own_columns = False, SchedulerColumns()
         rng = rng or state.rng
         self.host = host
         #: Generates the ids of objects that requests create.
         self.ids = rng("requests")
         self.scheduler = Scheduler(
-            host,
+            placing_host or host,
             rng("scheduler"),
             debounce=state.debounce,
             latency=state.latency,
@@ -208,6 +215,13 @@ class VirtualCluster(VirtualManager):
         self.is_metered = False
         #: Called with a machine when it fails, which is before any commit shows that.
         self.on_power_loss: Callable[[api.NodeId], None] = lambda _: None
+        #: Time until the managers notice that, and their reaction.
+        self.lost_after = LOST_AFTER
+        self.on_lost: Callable[[api.NodeId], None] = lambda node: self.set_state(
+            node, api.NodeState.DOWN, "heartbeat failure"
+        )
+        #: Called with a machine that starts, before its earlier tasks fail.
+        self.on_return: Callable[[api.NodeId], None] = lambda _: None
         #: Time that a machine takes to prepare the new task of a move.
         self.move_time = api.Duration(0)
         #: Tasks that a machine has to start or stop. A dictionary serves as an ordered set.
@@ -244,7 +258,10 @@ class VirtualCluster(VirtualManager):
         return bool(self._open_tasks)
 
     def current_view(self) -> SchedulerView:
-        """Return the view that the scheduler would use now."""
+        """Return the view that the scheduler would use now, with the plugins of `host`."""
+        if self._own_columns is not None:
+            self._own_columns.follow(self.view)
+            return self._own_columns.cluster_view(self.view, self.events.now, random.Random(0), self.host)
         return self.scheduler.current_view(self.view, self.events.now)
 
     def placement(self) -> tuple[NodeColumns, Snapshot]:
@@ -318,29 +335,25 @@ class VirtualCluster(VirtualManager):
         """Cut a machine's power. Its tasks are lost; the managers notice it by the missing heartbeats."""
         if node_id not in self._powered_off:
             self.on_power_loss(node_id)
-            self._powered_off[node_id] = self.events.schedule_after(
-                LOST_AFTER, lambda: self._set_state(node_id, api.NodeState.DOWN, "heartbeat failure")
-            )
+            self._powered_off[node_id] = self.events.schedule_after(self.lost_after, partial(self.on_lost, node_id))
 
     def start(self, node_id: api.NodeId) -> None:
         """Restore a machine's power. The tasks that it had are gone."""
         lost_event = self._powered_off.get(node_id)
         if lost_event is not None:
             lost_event.cancel()
+        self.on_return(node_id)
         lost_tasks = [task.id for task in self.view.tasks_on(node_id) if _is_started(task)]
         self._sleeping.pop(node_id, None)
-        self._set_state(node_id, api.NodeState.READY, "")
+        self.set_state(node_id, api.NodeState.READY, "")
         self._powered_off.pop(node_id, None)
         # The agent reports them as failed with its first report.
         self.events.schedule_after(FIRST_REPORT, lambda: self._fail_lost_tasks(node_id, lost_tasks))
 
     def switch_off(self, nodes: Sequence[api.NodeId]) -> None:
         """Shut machines down. Each of their tasks gets a successor, which holds its room and starts after the boot."""
-        assigned = api.TaskStatus(state=_ASSIGNED, timestamp=self.events.now)
-        actions: list[api.Action] = []
-        for task in (task for node in nodes for task in self.view.tasks_on(node) if _is_started(task)):
-            successor = replace(task, id=api.TaskId(api.new_id(random.Random(task.id))), status=assigned)
-            actions += [api.Delete(api.Task, task.id), api.Create(successor)]
+        tasks = (task for node in nodes for task in self.view.tasks_on(node) if _is_started(task))
+        actions = restart_in_place(tasks, self.events.now)
         self._sleeping |= dict.fromkeys(nodes)
         self._switch(nodes, SWITCHED_OFF, "switched-off", actions)
 
@@ -378,7 +391,8 @@ class VirtualCluster(VirtualManager):
         described = replace(node.description, resources=resources)
         self.commit(api.Changes.atomic(api.Update(replace(node, description=described))))
 
-    def _set_state(self, node_id: api.NodeId, state: api.NodeState, message: str) -> None:
+    def set_state(self, node_id: api.NodeId, state: api.NodeState, message: str) -> None:
+        """Commit the state of a node, unless it has that state."""
         node = self.view.node(node_id)
         if node is not None and node.status.state is not state:
             status = api.NodeStatus(state=state, message=message, addr=node.status.addr)
@@ -488,6 +502,7 @@ def found_virtual_cluster(
     *,
     exact: bool = False,
     settings: Mapping[str, str] | None = None,
+    placing_host: Host | None = None,
 ) -> VirtualCluster:
     """Return a new cluster with these nodes. Those that are READY are up. It replaces tasks as Docker does.
 
@@ -516,7 +531,18 @@ def found_virtual_cluster(
         explains=bool(host.explained_nodes),
         moves=bool(host.registry.proposers or settings),
         wrap_scheduler=wrap_scheduler,
+        placing_host=placing_host,
     )
+
+
+def restart_in_place(tasks: Iterable[api.Task], now: api.Instant) -> list[api.Action]:
+    """Return the actions that replace each task by one that is assigned to the same node."""
+    assigned = api.TaskStatus(state=_ASSIGNED, timestamp=now)
+    actions: list[api.Action] = []
+    for task in tasks:
+        successor = replace(task, id=api.TaskId(api.new_id(random.Random(task.id))), status=assigned)
+        actions += [api.Delete(api.Task, task.id), api.Create(successor)]
+    return actions
 
 
 def power_state(node: api.Node) -> PowerState:

@@ -67,6 +67,19 @@ class DeclaredPod(KubernetesValue, frozen=True, kw_only=True):
     spec: DeclaredPodSpec = DeclaredPodSpec()
 
 
+class VolumeClaimSpec(KubernetesValue, frozen=True, kw_only=True):
+    """How many nodes and pods may mount a persistent volume."""
+
+    access_modes: tuple[str, ...] = ()
+
+
+class VolumeClaim(KubernetesValue, frozen=True, kw_only=True):
+    """A PersistentVolumeClaim."""
+
+    metadata: ObjectMeta
+    spec: VolumeClaimSpec = VolumeClaimSpec()
+
+
 class DeclaredClaim(KubernetesValue, frozen=True, kw_only=True):
     """An entry of `volumeClaimTemplates`."""
 

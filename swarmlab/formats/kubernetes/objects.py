@@ -151,6 +151,8 @@ class Toleration(KubernetesValue, frozen=True, kw_only=True):
     operator: str = "Equal"
     value: str = ""
     effect: str = ""
+    #: Time until a taint with the effect NoExecute evicts the pod; None: never.
+    toleration_seconds: int | None = None
 
     def accepts(self, taint: Taint) -> bool:
         """Return whether the pod accepts the taint."""

@@ -119,7 +119,8 @@ def _node_rules(pod: Pod) -> NodeRules:
         terms = ()
     elif owner.kind == "Node":
         terms = (by_names("In", (owner.name,)),)
-    return NodeRules(selector=selector, terms=terms, tolerations=spec.tolerations)
+    tolerations = tuple(replace(each, toleration_seconds=None) for each in spec.tolerations)
+    return NodeRules(selector=selector, terms=terms, tolerations=tolerations)
 
 
 def by_names(operator: str, names: Sequence[str]) -> NodeSelectorTerm:

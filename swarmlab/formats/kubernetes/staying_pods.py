@@ -6,6 +6,8 @@ from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, MoveRules, split_l
 
 #: The scheduling gate and the name of the scheduler with which a pod opts in.
 GATE, SCHEDULER_NAME = "swarmlab.io/placement", "swarmlab"
+#: The values of `MoveRules.STATEFUL` that keep no pod.
+STATELESS = ("false", "0", "no")
 #: {kind of controller: why its pods stay}
 _KINDS = {
     "": "it is a bare pod: no controller would create another",
@@ -72,4 +74,13 @@ def find_eviction_ban(pod: Pod) -> str:
         value = pod.metadata.annotations.get(key)
         if value is not None and str(value).lower() not in harmless:
             return f"it has the annotation {key}={value}"
+    return ""
+
+
+def find_veto(pod: Pod) -> str:
+    """Return the label or annotation of swarmlab that forbids moves of this pod; empty if it has none."""
+    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, STATELESS)):
+        for value in (pod.metadata.labels.get(key), pod.metadata.annotations.get(key)):
+            if value is not None and str(value).lower() not in harmless:
+                return f"it has {key}={value}"
     return ""

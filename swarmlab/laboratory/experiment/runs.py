@@ -90,6 +90,10 @@ class Run(api.Value, frozen=True, kw_only=True):
     checkpoint: api.Duration = api.Duration(0)
     #: Time for which the new task of a move loads its node before it can run.
     move_time: api.Duration = api.Duration(0)
+    #: Value of `--platform`: whose rules for failover and moves apply. Empty: the workload selects it.
+    platform: str = ""
+    #: Whether the platform also decides who places tasks. If not, `strategy` places all of them.
+    follows_placer: bool = False
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0

@@ -37,6 +37,7 @@ from swarmlab.laboratory.experiment.job_metrics import (
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
+from swarmlab.laboratory.experiment.platforms.profiles import choose_placer, choose_profile
 from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
@@ -411,8 +412,14 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
         raise api.InvalidSpec(
             f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the step `| services`"
         )
+    profile = choose_profile(run.platform, trace)
+    if profile.has_pods:
+        from swarmlab.laboratory.experiment.platforms.pods import with_pod_rules  # Most runs can save this import.
+
+        trace = with_pod_rules(trace, needs_opt_in=bool(trace.start) and choose_placer(profile, run, host) == "opt-in")
     specs = [task_spec(kind) for kind in trace.kinds]
-    nodes = _nodes(trace.machines, trace.events, run.decision_seed)
+    is_real = run.follows_placer and trace.start is not None and trace.start.has_machines
+    nodes = _nodes(trace.machines, trace.events, None if is_real else run.decision_seed)
     elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
     if elastic:
         shrunk, shrink_notes = elastic.shrink_oversized()
@@ -429,6 +436,8 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
     rejected = find_rejected(trace, specs, needs_node, nodes, host)
     fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
     end = _planned_end(run, fastest, rejected.mask)
+    if not run.horizon and not trace.usage and trace.events and trace.events[-1].at:
+        end = max(end, api.Duration(trace.events[-1].at + profile.settling))
     if started:
         start_notes = [describe_start(trace, started), *start_notes]
         if not run.horizon and trace.span < 2 * api.SECOND and is_static(run, trace):
@@ -441,7 +450,7 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
     notes = [note for note in notes if not (host.hooks.has_site_model and note.endswith(ONLY_FOR_QUEUES))]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host)]
     return PreparedTrace(
-        trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes
+        trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes, profile
     )
 
 
@@ -599,10 +608,17 @@ def _check_times(run: Run, end: api.Duration) -> None:
         )
 
 
-def _nodes(machines: Sequence[TraceMachine], events: Sequence[MachineEvent], seed: int) -> list[api.Node]:
-    """Convert the machines to nodes. Ties go to the lowest id, so the seed determines the ids."""
+def _nodes(machines: Sequence[TraceMachine], events: Sequence[MachineEvent], seed: int | None) -> list[api.Node]:
+    """Convert the machines to nodes. Ties go to the lowest id, so the seed determines the ids.
+
+    Without a seed, the ids have the order of those in the real cluster.
+    """
     ids = [api.NodeId(f"n{number:06}") for number in range(len(machines))]
-    derived_rng(seed, "machines").shuffle(ids)
+    if seed is None:
+        ranks = np.argsort(np.argsort([(*machine.aliases, machine.name)[0] for machine in machines], kind="stable"))
+        ids = [ids[rank] for rank in ranks]
+    else:
+        derived_rng(seed, "machines").shuffle(ids)
     states: dict[int, api.NodeState] = {}
     for event in events:
         # A machine that stops at once is down from the beginning: nobody has to notice it first.
@@ -629,6 +645,7 @@ def simulate_scenario(
     """
     from swarmlab.sim import Regret, load_scenario, play_scenario
 
+    choose_profile(run.platform, None)
     if what := _what_needs_jobs(run, host):
         raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
     if host.hooks.powers:

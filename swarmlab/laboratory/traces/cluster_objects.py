@@ -28,6 +28,7 @@ from swarmlab.scheduling.facts.constraint import (
     canonical_key,
     node_attribute,
 )
+from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 from swarmlab.scheduling.scheduler.filters import lacks_driver, lacks_platform
@@ -73,6 +74,9 @@ def service_rules(spec: api.ServiceSpec) -> api.ServiceSpec:
         labels=own.labels,
         mounts=tuple(mount for mount in own.mounts if mount.type != api.MountType.CLUSTER),
         healthcheck=replace(check, test=("CMD", "true")) if check and check.test[1:] else check,
+        stop_grace_period=own.stop_grace_period,
+        # The mover of a Docker Swarm only checks whether any template reads the slot.
+        env=("SLOT={{.Task.Slot}}",) if any(map(SLOT_TEMPLATE.search, (own.hostname, *own.env))) else (),
     )
     placement = api.Placement(preferences=spec.task.placement.preferences if spec.task.placement else ())
     task = api.TaskSpec(

@@ -44,6 +44,8 @@ _NETWORK_DRIVERS = (
 _OWN_NAME = re.compile(r"\{\{[^}]*\.(Node|Task\.(ID|Name))\b[^}]*\}\}")
 #: The kind of a volume that only the image declares.
 IMAGE_VOLUME = "volume of the image"
+#: A template that reads the slot of its task.
+SLOT_TEMPLATE = re.compile(r"\{\{[^}]*\.Slot\b")
 
 
 class MountedData(NamedTuple):

@@ -9,7 +9,7 @@ from attached.swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached.swarm.node_marks import PAUSED, SOURCE, find_mark, to_marked_node, to_owner_node
-from swarmlab.attached.swarm.promises import find_objection, is_removable, make_promise
+from swarmlab.attached.swarm.promises import find_objection, make_promise
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.spec_edits import (
     DEFAULT_UPDATE,
@@ -21,6 +21,7 @@ from swarmlab.attached.swarm.spec_edits import (
 )
 from swarmlab.attached.swarm.temporary_specs import find_repair, to_evict_spec
 from swarmlab.formats.docker_json import format_time
+from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable
 
 NOW = api.Instant(10 * api.HOUR)
 W1, W3 = api.NodeId("w1"), api.NodeId("w3")

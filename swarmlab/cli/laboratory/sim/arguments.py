@@ -11,6 +11,7 @@ from swarmlab.cli.parser import (
     add_move_time,
     add_output,
     add_page,
+    add_platform,
     add_preemption_cost,
     add_results,
 )
@@ -42,6 +43,7 @@ def run_arguments(parser: Parser) -> None:
     )
     add_preemption_cost(parser)
     add_move_time(parser)
+    add_platform(parser)
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value(
@@ -94,6 +96,7 @@ def place_arguments(parser: Parser) -> None:
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.value("--horizon", "DURATION", "end at this virtual time, so that moves can follow (default: the end)", span)
+    add_platform(parser)
     add_results(parser)
     add_kube(parser, "instead of a WORKLOAD, read")
     parser.argument(

@@ -10,9 +10,10 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
-from swarmlab.control_plane.virtual.virtual_cluster import Recorder, found_virtual_cluster
+from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
 from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
 from swarmlab.laboratory.experiment.move_settings import can_move
+from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB, PlatformProfile, choose_placer
 from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePlayer
 from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
@@ -74,6 +75,7 @@ class PreparedTrace(NamedTuple):
     started: Mapping[int, StartedTask] = {}
     #: Notes about these, which come before the others.
     start_notes: Sequence[str] = ()
+    profile: PlatformProfile = SWARMLAB
 
 
 def create_player(
@@ -98,6 +100,7 @@ def create_player(
         return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
     settings = find_settings(run.parameters, host)
     is_exact = bool(trace.jobs or trace.usage)
+    placer = choose_placer(prepared.profile, run, host)
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,
@@ -106,10 +109,12 @@ def create_player(
         lambda scheduler: TimedComponent(scheduler, spans, debounces=not is_exact),
         exact=is_exact,
         settings=settings if can_move(host, settings) else None,
+        placing_host=_load_platform_host(prepared.profile, host) if placer == "platform" else None,
     )
     cluster.move_time = run.move_time
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)
+    _apply_profile(prepared.profile, cluster, metrics)
     if has_meter:  # Most runs can save these imports.
         from swarmlab.laboratory.experiment.power.power_controller import PowerController
         from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
@@ -145,7 +150,31 @@ def create_player(
             metrics.arm_recorder.read_shares = usage.read_node_shares
         if has_meter:
             power.pop_cpu_seconds, usage.on_sample = usage.pop_cpu_seconds, power.end_periods
+    if placer == "opt-in" and prepared.started:
+        from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts
+
+        OptInRollouts(cluster, trace)
     return cluster, player, metrics
+
+
+def _load_platform_host(profile: PlatformProfile, host: Host) -> Host:
+    """Return the host that places tasks as the platform does, without any plugin. Those of `host` observe it."""
+    own = Host.load(profile.baseline, (), {}, strict=True)
+    own.measuring_hosts += [host] if host.hooks.observers else host.measuring_hosts
+    return own
+
+
+def _apply_profile(profile: PlatformProfile, cluster: VirtualCluster, metrics: RunMetrics) -> None:
+    """Give the cluster the failover and the move rules of the platform. Most runs can save these imports."""
+    cluster.lost_after = profile.lost_after
+    if profile.has_pods:
+        from swarmlab.laboratory.experiment.platforms.pods import PodFailover
+
+        PodFailover(cluster, metrics.count_restarts)
+    if profile.moves_by_update and cluster.rebalancer is not None:
+        from swarmlab.laboratory.experiment.platforms.promises import follow_docker_promises
+
+        follow_docker_promises(cluster)
 
 
 class TimedComponent:

@@ -42,8 +42,10 @@ from swarmlab.formats.kubernetes.workloads import (
 from swarmlab.laboratory.traces.documents import is_kubernetes, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, list_files, read_objects
+from swarmlab.laboratory.traces.formats.kubernetes_lifecycles import LifecycleReader
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable, list_declared_pods
 from swarmlab.laboratory.traces.formats.kubernetes_moves import with_move_rules
+from swarmlab.laboratory.traces.pod_lifecycle import with_lifecycle
 from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
@@ -130,6 +132,12 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, def
         workloads[kind].pods.append(pod)
     inventory = _Inventory(objects.nodes, workloads, known, controllers, default_spread=default_spread)
     kinds = deduplicate_names(inventory.task_kind(workload, report) for workload in workloads)
+    lifecycles = LifecycleReader(objects, controllers, pods)
+    for place, workload in enumerate(workloads):
+        if kinds[place].service and not workload.belongs_to_nodes:
+            kinds[place] = with_lifecycle(
+                kinds[place], lifecycles.read(workload.pod, is_running=not workload.is_declared)
+            )
     about: dict[str, Any] = {"format": "kubernetes", "file": file}
     if present:
         about["running"] = {

@@ -10,10 +10,18 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from swarmlab import api
-from swarmlab.formats.kubernetes.controllers import CONTROLLERS, LimitRange, PodAutoscaler, PodController, PriorityClass
+from swarmlab.formats.kubernetes.controllers import (
+    CONTROLLERS,
+    LimitRange,
+    PodAutoscaler,
+    PodController,
+    PriorityClass,
+    VolumeClaim,
+)
 from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
+from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, KubernetesService
 from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, has_nodes, list_documents, read_documents
 from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
@@ -50,6 +58,9 @@ class KubernetesObjects(NamedTuple):
     autoscalers: list[PodAutoscaler]
     limit_ranges: list[LimitRange]
     priority_classes: list[PriorityClass]
+    services: list[KubernetesService]
+    budgets: list[DisruptionBudget]
+    claims: list[VolumeClaim]
 
 
 class _Namespace(KubernetesValue, frozen=True, kw_only=True):
@@ -170,7 +181,8 @@ def read_objects(
     namespace, skipped = options.get("namespace", "default"), options.get("skip", "").replace(",", " ").split()
     if not _NAME.fullmatch(namespace):
         raise api.InvalidSpec(f"{path}: namespace is {namespace!r}, wanted: a name such as shop")
-    found, others, seen = KubernetesObjects([], [], {}, Counter(), [], [], [], []), Counter[str](), ObjectFilter()
+    found = KubernetesObjects([], [], {}, Counter(), [], [], [], [], [], [], [])
+    others, seen = Counter[str](), ObjectFilter()
     declared: dict[tuple[str, ...], _FileObject] = {}
     pods: list[_FileObject] = []
     foreign: list[_FileObject] = []
@@ -191,7 +203,7 @@ def read_objects(
         elif item.kind == "Namespace":
             metadata = item.convert(_Namespace).metadata
             found.namespaces[metadata.name] = metadata.labels
-        else:
+        elif not _add_related(item, found):
             others[item.kind or "objects without a kind"] += 1
             if not uid and _has_operator_pods(item):
                 foreign.append(item)
@@ -294,6 +306,21 @@ def _declare(item: _FileObject, declared: dict[tuple[str, ...], _FileObject], re
             raise api.InvalidSpec(f"{earlier.file} and {item.file} differ in the {item.title}, wanted: one of them")
         report.note(f"{item.file} has the {item.title} several times, and the last one counts")
     declared[item.key] = item
+
+
+def _add_related(item: _FileObject, found: KubernetesObjects) -> bool:
+    """Add an object that limits moves or failover. Return False if it is of another kind."""
+    if not item.key or str(item.fields.get("apiVersion", "")).rpartition("/")[0] not in ("", "policy"):
+        return False
+    if item.kind == "Service":
+        found.services.append(item.convert(KubernetesService))
+    elif item.kind == "PodDisruptionBudget":
+        found.budgets.append(item.convert(DisruptionBudget))
+    elif item.kind == "PersistentVolumeClaim":
+        found.claims.append(item.convert(VolumeClaim))
+    else:
+        return False
+    return True
 
 
 def _add_declared(item: _FileObject, found: KubernetesObjects) -> None:
