@@ -15,6 +15,7 @@ from swarmlab.api.quantities import parse_duration
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
+from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platform
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.runs import (
@@ -68,7 +69,7 @@ def compare(
     workload: PathArgument = "",
     cluster: PathArgument = "",
     *,
-    baseline: StrategyArgument | list[StrategyArgument] = "spread",
+    baseline: StrategyArgument | list[StrategyArgument] | None = None,
     candidate: StrategyArgument | list[StrategyArgument] | None = None,
     plugins: object = (),
     baseline_plugins: object = (),
@@ -93,6 +94,7 @@ def compare(
     preemption_cost: str = "0",
     checkpoint: str = "0",
     move_time: str = "0",
+    platform: str = "",
     warmup: str = "0",
     horizon: str = "0",
 ) -> ComparisonResult:
@@ -119,6 +121,10 @@ def compare(
             queue=own.add_plugin(turn or queue or "", to_queue, QUEUE_PREFIX),
         )
 
+    workload, cluster = to_path_text(workload, "workload"), to_path_text(cluster or "", "cluster")
+    profile = find_platform(platform, workload, cluster)
+    if baseline is None:
+        baseline = choose_baseline([profile], is_explicit=bool(metrics or gates) and not platform)
     rivals = baseline if isinstance(baseline, list | tuple) else [baseline]
     if not rivals:
         raise api.InvalidSpec("baseline is an empty list, wanted: at least one strategy")
@@ -133,8 +139,9 @@ def compare(
     if not candidate and others == baselines[:1]:
         raise api.InvalidSpec("nothing to compare, wanted: a candidate, candidate_plugins or another difference")
     setting = Run(
-        workload=to_path_text(workload, "workload"),
-        cluster=to_path_text(cluster or "", "cluster"),
+        workload=workload,
+        cluster=cluster,
+        platform=platform,
         strategy="",
         preemption_cost=parse_preemption_cost(preemption_cost),
         checkpoint=parse_duration(checkpoint),
@@ -153,6 +160,7 @@ def compare(
         windows=windows,
         first_seed=first_seed,
         all_seeds=all_seeds,
+        platform=profile,
         baseline_count=len(baselines),
     )
     plan = create_plan(

@@ -14,7 +14,7 @@ template. A label that keeps a single replica in place does not reach the servic
 import hashlib
 import heapq
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
@@ -26,7 +26,7 @@ from swarmlab.control_plane.manager.controlapi.services import find_invalid_labe
 from swarmlab.formats.kubernetes.objects import Labels, Pod
 from swarmlab.formats.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
 from swarmlab.formats.kubernetes.staying_pods import find_veto
-from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, SUCCESSOR, WORKLOAD
 from swarmlab.formats.kubernetes.workloads import (
     POLICY_LABELS,
     family_key,
@@ -75,7 +75,9 @@ class LiveWorkload:
     ) -> None:
         self.identity, self.family, self._default_spread = identity, family, default_spread
         self.id = api.ServiceId(api.base36(int.from_bytes(b"\1" + hashlib.sha256(identity).digest()))[-api.ID_LENGTH :])
-        self.kind = pod.owner.kind
+        self.kind, self.owner = pod.owner.kind, pod.owner.name
+        #: The value of the label `SUCCESSOR`; empty if no rollout replaces its pods.
+        self.successor = ""
         #: The labels that terms about pods read.
         self.pod_labels = shared_labels(pod, NO_KNOWLEDGE)
         self._own_labels = pod.metadata.labels
@@ -131,7 +133,10 @@ class LiveWorkload:
         labels.update(min(+self.policies).labels)
         if labels != self.annotations.labels:
             self.annotations = replace(self.annotations, labels=labels)
-        spec, status = replace(self.spec, annotations=self.annotations, replicated=None), None
+        annotations = (
+            replace(self.annotations, labels={**labels, SUCCESSOR: self.successor}) if self.successor else None
+        )
+        spec, status = replace(self.spec, annotations=annotations or self.annotations, replicated=None), None
         if self.kind == "DaemonSet":
             spec = replace(spec, global_=api.GlobalService())
         elif self.kind == "Job":
@@ -283,7 +288,20 @@ class WorkloadTable:
                 changed[rivals[0].id] = rivals[0]
             else:
                 del self._by_name[workload.wanted_name.lower()]
+        for name in dict.fromkeys(each.wanted_name.lower() for each in changed.values() if each.kind == "ReplicaSet"):
+            changed.update((each.id, each) for each in _update_successors(self._by_name.get(name, ())))
         yield from changed.values()
+
+
+def _update_successors(rivals: Sequence[LiveWorkload]) -> Iterator[LiveWorkload]:
+    """Let the ReplicaSet with the newest pod succeed the others of its Deployment. Yield the changed workloads."""
+    by_age = sorted(rivals, key=lambda each: (each.replicas > 0, each.newest or 0))
+    newest = {each.annotations.labels[WORKLOAD]: each for each in by_age}
+    for each in rivals:
+        last = newest[each.annotations.labels[WORKLOAD]]
+        if (successor := "" if last.owner == each.owner else last.id) != each.successor:
+            each.successor = successor
+            yield each
 
 
 def _controller(pod: Pod) -> str:

@@ -11,6 +11,8 @@ INVALID_LABELS = "swarmlab.io/invalid-labels"
 DEFAULT_SPREAD = "swarmlab.default-spread"
 #: Label of a service whose pods come and go with their nodes: static pods, and in traces those of a DaemonSet.
 NODE_BOUND = "swarmlab.kube.node-bound"
+#: Label of a service whose pods a rollout replaces: the id of the service with the new pods.
+SUCCESSOR = "swarmlab.io/successor"
 #: Label of a task whose node a strategy chooses, and its values: how the choice reaches Kubernetes.
 PLACED_BY = "swarmlab.io/placed-by"
 BY_HINT, BY_BINDING = "hint", "binding"

@@ -32,9 +32,9 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
 
 
 def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
-    """Return why an arm that can move tasks has moved none; empty if it has, or if the runs do not show why."""
+    """Return why an arm that can move tasks has moved none, or too few; empty if the runs do not show why."""
     if not runs or any(run.metrics.get("moves") != 0 for run in runs):
-        return ""
+        return _describe_best_step(arm, runs)
     first, has_warmup = f"{arm.label} moved no task", runs[0].run.warmup > 0
     if has_warmup:
         first += " after the warm-up"
@@ -56,6 +56,20 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     if not any(run.has_outages for run in runs):
         text += f" No machine failed; to compare that, add '{_FAILURES}' to the workload."
     return text
+
+
+def _describe_best_step(arm: Arm, runs: Sequence[RunResult]) -> str:
+    """Return the note with the most settings that would refill a node; empty if no run ends with one."""
+    steps = [
+        (count, -run.run.seed, note)
+        for run in runs
+        for note in run.held_back.list_standstill()
+        if (count := max((len(part.settings) for part in note.parts), default=0))
+    ]
+    if not steps:
+        return ""
+    _, seed, note = max(steps, key=lambda step: step[:2])
+    return f"{arm.label} could move more tasks. At the end of seed {-seed}, {note.format('--candidate-set')}."
 
 
 def _explain_same(comparison: Comparison) -> str:
@@ -104,7 +118,9 @@ def _with_commands(report: TrialReport, trial: Trial, own: Catalog | None) -> Tr
     from swarmlab.laboratory.ab.cluster_commands import find_origin, write_commands  # Most comparisons can save this.
 
     cluster = fill_seed(setting.cluster or report.plan.arms[0].cluster, seed)
-    origin = find_origin(with_cluster(open_trace(setting.workload, seed, cluster=cluster), cluster, seed)[0])
+    origin = find_origin(
+        with_cluster(open_trace(setting.workload, seed, cluster=cluster), cluster, seed)[0], setting.platform
+    )
     comparisons = list(report.comparisons)
     for place, arm in winners.items() if origin.clusters else ():
         # The metric lacks the moves of the warm-up.

@@ -4,26 +4,33 @@ Where a default differs between the two, a command has the simulated value, or a
 docs/reference/comparison-methods.md lists these differences.
 """
 
+import json
 import shlex
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
-from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.formats.kubernetes.staying_pods import GATE
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands
-from swarmlab.laboratory.experiment.move_settings import list_placing_plugins
+from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
+from swarmlab.laboratory.experiment.platforms.profiles import (
+    DOCKER,
+    KUBE,
+    PROFILES,
+    SWARMLAB,
+    choose_placer,
+    find_source,
+    places_as,
+)
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.trace import Trace, is_global
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
-from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, load_installed, queue_specs
-from swarmlab.plugin.hosting.registry import MOVER
+from swarmlab.plugin.hosting.loading import load_installed, queue_specs
 from swarmlab.plugin.hosting.validation import constructor_parameters
 from swarmlab.plugin.move_rules import MoveRules, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
@@ -45,10 +52,18 @@ _WAITS_FOR_DATA = (
     "There, a replica with a local volume waits for a failed node. In the simulation it started on another one, as "
     "under Docker."
 )
-_DOCKER_KEEPS = (
-    "A service stays there if its image declares a volume, or is not on the manager. Some services move only on "
-    "request. 'swarmlab rebalance plan' says why tasks stay."
+_ROLLOUTS = (
+    "Type the loop while attach runs. It adds the scheduling gate to these Deployments, and so replaces their pods "
+    "once. Keep its order: a single replica stays where its rollout puts it."
 )
+_GATE_PATCH = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [{"name": GATE}]}}}})
+_DOCKER_KEEPS = (
+    "A service stays there for an hour after an update, and for good if its image declares a volume or cannot be read. "
+    "'swarmlab rebalance plan' says why tasks stay."
+)
+_PULLS = "The prediction needs these pulls on the manager, which cannot read the images from their registry."
+#: {platform: the kinds of cluster that run its workloads}
+_CLUSTERS = {KUBE: (KUBERNETES,), DOCKER: (DOCKER_SWARM, OWN_CLUSTER)}
 
 
 class WorkloadOrigin(NamedTuple):
@@ -61,6 +76,10 @@ class WorkloadOrigin(NamedTuple):
     lacks_default_spread: bool
     #: The volumes and folders that replicas have on their nodes, if machines fail.
     local_data: tuple[str, ...]
+    #: NAMESPACE/NAME of the running Deployments that have to opt in, in the order of their rollouts.
+    opt_ins: tuple[str, ...] = ()
+    #: The images of a swarm whose volumes could not be looked up.
+    unread_images: tuple[str, ...] = ()
 
 
 class _LiveArm(NamedTuple):
@@ -71,21 +90,25 @@ class _LiveArm(NamedTuple):
     #: Settings of the rebalancer, and the mode that they come to.
     settings: Mapping[str, str]
     mode: str
-    #: Whether it chooses other nodes for new tasks than `spread` does.
+    #: Whether it has other code for new tasks than the model of the platform's scheduler.
     places: bool
+    #: Whether the simulation has left placement to the platform as far as the real one keeps it.
+    is_predicted: bool
     #: Whether it may read samples, and has no plugin that supplies them.
     needs_samples: bool
 
 
-def find_origin(trace: Trace) -> WorkloadOrigin:
-    """Return the origin of a workload."""
-    form, clusters = trace.about.get("format"), tuple[str, ...]()
-    if form == "kubernetes" or any(POD_LABEL in kind.labels for kind in trace.kinds):
-        clusters = (KUBERNETES,)
-    elif form in ("docker", "swarm") or any(STACK_LABEL in kind.labels for kind in trace.kinds):
-        clusters = DOCKER_SWARM, OWN_CLUSTER
-    lacks_spread = KUBERNETES in clusters and _lacks_default_spread(trace)
-    return WorkloadOrigin(clusters, trace.usage is not None, lacks_spread, tuple(_list_local_data(trace)))
+def find_origin(trace: Trace, platform: str = "") -> WorkloadOrigin:
+    """Return the origin of a workload. If it was written for no platform, that with this name runs it."""
+    clusters = _CLUSTERS.get(find_source(trace) or PROFILES.get(platform, SWARMLAB), ())
+    return WorkloadOrigin(
+        clusters,
+        has_usage=trace.usage is not None,
+        lacks_default_spread=KUBERNETES in clusters and _lacks_default_spread(trace),
+        local_data=tuple(_list_local_data(trace)),
+        opt_ins=tuple(list_opt_ins(trace)),
+        unread_images=tuple(trace.about.get("unread_images", ())),
+    )
 
 
 def _lacks_default_spread(trace: Trace) -> bool:
@@ -131,6 +154,8 @@ def write_commands(
             shared = split_list(live.settings.get("shared", ""))
             if not all(is_below(source, shared) for source in origin.local_data):
                 needs.append(_WAITS_FOR_DATA)
+            if live.places and live.is_predicted:
+                needs.append(f"There, {arm.label} also places new tasks; --platform {SWARMLAB.name} predicts that.")
         elif cluster == KUBERNETES:
             commands, needs = _write_for_kubernetes(arm, live, origin)
         else:
@@ -138,6 +163,11 @@ def write_commands(
         if commands and arm.cluster:
             needs.append(f"It needs the machines {arm.cluster}.")
         lines = tuple(shlex.join(["swarmlab", *words]) for words in commands)
+        if lines and cluster == DOCKER_SWARM and origin.unread_images:
+            lines = (*(shlex.join(["docker", "pull", image]) for image in origin.unread_images), *lines)
+            needs.insert(0, _PULLS)
+        if lines and cluster == KUBERNETES and origin.opt_ins:
+            lines += _write_opt_in(origin.opt_ins)
         found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
     return found
 
@@ -147,7 +177,8 @@ def _to_live_arm(arm: Arm, setting: Run, origin: WorkloadOrigin, own: Catalog | 
     specs = {arm.strategy, arm.rebalance, *arm.plugins, *queue_specs(arm.queue)}
     if own is not None and (unsaved := specs & {*own.strategies, *own.plugins}):
         raise api.PluginError(min(unsaved), "", "is an object of this program, wanted: a file")
-    with open_host(arm.run(setting, 0), own=own) as host:
+    run, profile = arm.run(setting, 0), KUBE if KUBERNETES in origin.clusters else DOCKER
+    with open_host(run, own=own) as host:
         check_simulation_plugins(host.hooks, is_live=True)
         check_power_plugins(host.hooks, is_live=True)
         settings = find_settings(arm.parameters, host)
@@ -169,7 +200,8 @@ def _to_live_arm(arm: Arm, setting: Run, origin: WorkloadOrigin, own: Catalog | 
             flags=flags,
             settings=settings,
             mode=mode,
-            places=arm.strategy not in ("spread", MOVER) or _has_placing_plugin(host),
+            places=not places_as(profile, run, host),
+            is_predicted=run.platform == profile.name and choose_placer(profile, run, host) == profile.placer,
             needs_samples=reads_workload and (parameters.get("usage") == "on" or _may_read_usage(arm)),
         )
 
@@ -178,10 +210,6 @@ def _has_usage_switch(host: Host) -> bool:
     """Return whether a strategy has the parameter `usage` of `rebalance`, whose default reads no live samples."""
     strategies = filter(None, (host.strategy, host.registry.rebalance_strategy))
     return any(constructor_parameters(type(one), one.name).get("usage") == "auto" for one in strategies)
-
-
-def _has_placing_plugin(host: Host) -> bool:
-    return bool({*list_placing_plugins(host)} - {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)})
 
 
 def _may_read_usage(arm: Arm) -> bool:
@@ -201,25 +229,45 @@ def _write_for_own_cluster(live: _LiveArm) -> tuple[list[list[str]], list[str]]:
 
 def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[list[list[str]], list[str]]:
     moves = live.mode == AUTO or live.settings.get("make-room") == "true"
-    if arm.queue or (live.places and not (moves and has_moved)):
+    if arm.queue or (live.places and not moves):
         return [], [f"A Docker Swarm places new tasks itself, so it cannot run {arm.label}."]
+    if live.places and not (has_moved or live.is_predicted):
+        return [], [f"A Docker Swarm cannot deliver this: it places new tasks itself, and {arm.label} moved none."]
     if not moves:
         return [], [f"A Docker Swarm already places tasks as {arm.label} does."]
     commands, needs = _write_attach([], live)
-    if live.places:
-        needs.append(f"Docker still places new tasks, so the part of the gain that {arm.label} owes to that is lost.")
+    if live.places and not live.is_predicted:
+        needs.append(
+            f"Docker still places new tasks, so the part of the gain that {arm.label} owes to that is lost; "
+            f"--platform {DOCKER.name} predicts the rest."
+        )
     if live.needs_samples:
         needs.append(_PROMETHEUS.format("cAdvisor"))
     return commands, [*needs, _DOCKER_KEEPS]
 
 
 def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> tuple[list[list[str]], list[str]]:
-    if live.flags == ["--strategy", "kube"] and not live.settings:
+    if not (live.places or live.settings or live.mode == AUTO):
         return [], [f"kube-scheduler already places pods as {arm.label} does."]
     commands, needs = _write_attach(["--kube", *(["--no-default-spread"] if origin.lacks_default_spread else [])], live)
     if live.needs_samples:
         needs += [_PROMETHEUS.format("node-exporter and the kubelets"), _POD_QUERIES]
-    return commands, [*needs, _OPT_IN]
+    if not live.is_predicted:
+        needs.append(
+            f"Kubernetes may not deliver this result; --platform {KUBE.name} predicts the gain over kube-scheduler."
+        )
+    return commands, [*needs, _ROLLOUTS if origin.opt_ins else _OPT_IN]
+
+
+def _write_opt_in(deployments: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the lines of a shell loop that rolls out one Deployment after the other."""
+    target = '-n "${d%/*}" "deployment/${d#*/}"'
+    return (
+        f"for d in {shlex.join(deployments)}; do",
+        f"  kubectl patch {target} -p {shlex.quote(_GATE_PATCH)}",
+        f"  kubectl rollout status {target} || break",
+        "done",
+    )
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

@@ -11,10 +11,17 @@ from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.instances import find_instances, to_first_instance
+from swarmlab.laboratory.ab.platform_choice import with_platform
 from swarmlab.laboratory.ab.regression import is_later_version
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
+from swarmlab.laboratory.experiment.platforms.profiles import (
+    DOCKER,
+    SWARMLAB,
+    PlatformProfile,
+    places_as,
+)
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, SEED, Arm, CandidateLimits, Run, name_arms
 from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.machines import SLURM_SITE
@@ -73,6 +80,8 @@ class ArmTraits(NamedTuple):
     checkout: Checkout | None = None
     #: As in `TrialPlan`.
     needs_objective: bool = False
+    #: Whether it moves no tasks, and places them otherwise than Docker does.
+    only_places: bool = False
 
 
 class ConflictingSettings(api.InvalidSpec):
@@ -93,6 +102,8 @@ class TrialRequest(api.Value, frozen=True, kw_only=True):
     all_seeds: bool
     accepts_metrics: bool = False
     baseline_count: int = 1
+    #: The result of `find_platform`.
+    platform: PlatformProfile | None = None
 
 
 def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[ArmTraits]) -> TrialPlan:
@@ -130,6 +141,12 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         aim=_choose_usual_aim(arms, traits),
     )
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
+    is_explicit, has_moves = bool(request.metrics or request.gates), any(own.moves_tasks for own in traits)
+    setting = with_platform(setting, request.platform, arms, is_explicit=is_explicit, has_moves=has_moves)
+    if setting.platform == DOCKER.name and (
+        names := [arm.label for arm, own in zip(arms, traits, strict=True) if own.only_places]
+    ):
+        notes.append(f"Docker places new tasks itself, so these results need {SWARMLAB.title}: {', '.join(names)}")
     return TrialPlan(
         arms=arms,
         baseline_count=request.baseline_count,
@@ -282,6 +299,7 @@ def _load_traits(
             is_site_model=host.hooks.has_site_model,
             aim=host.strategy.aim,
             moves_tasks=can_move(host, settings),
+            only_places=not (can_move(host, settings) or places_as(DOCKER, run, host)),
             switches_machines=bool(host.hooks.powers),
             settings=settings,
             moving_plugins=host.registry.moving_plugins,
@@ -338,6 +356,6 @@ def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:
     sources = host.registry.sources.plugins
     plugins = [sources.get(name, name) for name in list_placing_plugins(host)]
     parameters = {key: value for key, value in arm.parameters.items() if not key.startswith(SETTING_PREFIX)}
-    # `rebalance` places as `spread` does.
+    # Where `rebalance` has made the decisions of `spread`, only its moves could differ.
     strategy = "spread" if arm.strategy == MOVER else arm.strategy
     return strategy, parameters, plugins, arm.queue, arm.cluster

@@ -12,6 +12,7 @@ from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.sources import list_steps
 from swarmlab.laboratory.traces.start_nodes import REDEPLOY
 from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
@@ -43,6 +44,8 @@ def keeps_nodes(run: Run, trace: Trace, host: Host) -> bool:
         return False
     if run.start == "input" or trace.start.has_newcomers or not is_static(run, trace):
         return True
+    if run.follows_placer and any(read_lifecycle(kind.labels).opt_in for kind in trace.kinds):
+        return True  # The rollouts give a strategy pods to place.
     if run.start == "events":
         return False
     placing = set(list_placing_plugins(host)) - {hook.plugin for hook in host.hooks.powers}

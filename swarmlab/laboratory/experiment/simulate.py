@@ -313,7 +313,7 @@ def simulate_trace(
         standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
         placements = [*prepared.start_notes]
-        if prepared.started and rebalancer and is_static(run, trace):
+        if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):
             placements.append(describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off))
         notes = [*placements, *held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
         result = metrics.result(decision_log.sha256, more, notes, done)

@@ -228,6 +228,7 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
     result = msgspec.convert(response["outcome"], RunResult)
     for what, is_ignored in (
         (f"--rebalance {run.rebalance}", result.run.rebalance != run.rebalance),
+        (f"--platform {run.platform}", result.run.follows_placer != run.follows_placer),
         ("--move-time", result.run.move_time != run.move_time),
         (f"the measures of {', '.join(run.measures)}", result.run.measures != run.measures),
         ("the baseline's measures", run.checkout != run.baseline_checkout != result.run.baseline_checkout),

@@ -270,6 +270,14 @@ def _is_declared(source: str) -> bool:
         return False  # Its first run reports that, with the exit code of a failed run.
 
 
+def may_have_platform(workload: str) -> bool:
+    """Return whether a source has a format for Docker or Kubernetes. Raises the errors of `open_trace`."""
+    sources = (piece for joint, piece in split_workload(workload) if joint == "+" and piece)
+    files = (piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS)
+    formats = ("stack", "docker", "kubernetes", "recording", "json")
+    return any(piece.partition(":")[0] == SWARM or _locate(piece)[0] in formats for piece in files)
+
+
 def _has_only_manifests(trace: Trace) -> bool:
     return trace.about.get("format") == "kubernetes" and STACK_SERVICES in trace.about and "running" not in trace.about
 

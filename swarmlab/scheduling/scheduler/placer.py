@@ -1,13 +1,14 @@
 """Assigns the tasks of a step: checks their given nodes, or calls the strategies."""
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, read_only
+from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, StrategyPlan, read_only
 from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
@@ -15,8 +16,9 @@ from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
 from swarmlab.scheduling.scheduler.filters import allowed_nodes
-from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
+from swarmlab.scheduling.scheduler.gangs import GangPlan, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
+from swarmlab.scheduling.scheduler.rollouts import find_full_nodes, join_plans, list_outgoing, without_load
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.steps import RoundStep, Stage
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -168,8 +170,11 @@ class StepPlacer:
                 name for name, task in ends if stage is not Stage.IN_PLACE and self._is_failover(task)
             )
         with changes.view.observing(note):
-            parts, held, is_cut = plan_with_gangs(requested, changes.view, host, pause)
-            changes.assign_plans(parts, groups, left, recorded)
+            assign = partial(changes.assign_plans, groups=groups, left=left, recorded=recorded)
+            if (planned := self._place_in_rollout(requested, pause, assign)) is None:
+                planned = plan_with_gangs(requested, changes.view, host, pause)
+                assign(planned.parts)
+        parts, held, is_cut = planned
         self._holds_later_steps |= is_cut
         if pause is not None and stage is Stage.IN_PLACE and not left[requested[0].id].tasks:
             pause.on_placement()
@@ -178,6 +183,32 @@ class StepPlacer:
             self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
         unplaced = ((group, part.strategy) for part in parts for group in part.groups if left[group.id].tasks)
         return [UnplacedTasks(group, left[group.id], strategy, held.get(group.id)) for group, strategy in unplaced]
+
+    def _place_in_rollout(
+        self, groups: Sequence[Group], pause: RoundPause | None, assign: Callable[[Sequence[StrategyPlan]], None]
+    ) -> GangPlan | None:
+        """Assign the groups as if the old pods of rollouts were gone. None: there are none, or that does not fit."""
+        changes, real = self._changes, self._changes.view
+        if not (outgoing := list_outgoing(groups, real, self._host)):
+            return None
+        with without_load(real, outgoing).refusing([], find_full_nodes(groups, real)) as later:
+            real = real.without_tasks(())  # Its caches must not outlive these refusals.
+            planned = plan_with_gangs(groups, later, self._host, pause)
+            plan, counts = join_plans(planned.parts), Counter[str]()
+            if real.why_infeasible(plan):
+                return None
+            for placement in plan.placements:
+                counts[placement.group] += placement.total
+            after, stopped = real.after(plan), pause.stopped if pause else ()
+            # A pod may have an affinity to an old one.
+            if any(
+                counts[one.id] < one.count and one.id not in stopped and after.capacity(one).any() for one in groups
+            ):
+                return None
+            changes.view = later  # The stored reasons have the loads that decided.
+            assign(planned.parts)
+        changes.view = after.without_tasks(())
+        return planned
 
     def _is_failover(self, task: api.Task) -> bool:
         """Return whether the slot has had another task. Without a history, only the restart delay shows that."""

@@ -5,7 +5,16 @@ import argparse
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab.sweeps import parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
-from swarmlab.cli.parser import FORMATS, Parser, add_limits, add_move_time, add_output, add_preemption_cost, seed_count
+from swarmlab.cli.parser import (
+    FORMATS,
+    Parser,
+    add_limits,
+    add_move_time,
+    add_output,
+    add_platform,
+    add_preemption_cost,
+    seed_count,
+)
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count, percentage, span, whole_number
 
@@ -31,7 +40,11 @@ def ab_arguments(parser: Parser) -> None:
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
         Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; the reports have the finished seeds",
     }
-    parser.many("--baseline", "NAME|FILE:CLASS", "strategy to compare with; may be repeated (default spread)")
+    parser.many(
+        "--baseline",
+        "NAME|FILE:CLASS",
+        "strategy to compare with; may be repeated (default spread; kube on Kubernetes)",
+    )
     parser.many("--candidate", "NAME|FILE:CLASS", "strategy to evaluate; may be repeated")
     parser.value(
         "--cluster",
@@ -76,6 +89,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.set_defaults(workload=None, baseline=None, baseline_rebalance=None, baseline_queue=None)
     add_preemption_cost(parser)
     add_move_time(parser)
+    add_platform(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")

@@ -14,6 +14,7 @@ from swarmlab.cli.parser import limits_of
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
+from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platform
 from swarmlab.laboratory.ab.trial import TrialPlan
 from swarmlab.laboratory.experiment.measures import ESTIMATES
 from swarmlab.laboratory.experiment.runs import NO_COST, WITHOUT_ESTIMATES, Arm, Run
@@ -27,7 +28,14 @@ def create_plans(
     options: argparse.Namespace, workloads: Sequence[SweptWorkload]
 ) -> "tuple[list[TrialPlan], dict[str, CodeVersion]]":
     """Return a plan for each workload, and {arm: its commit}. Invalid arms and inputs raise now, before any run."""
-    baseline, *rivals = _baselines(options)
+    platforms = [
+        find_platform(options.platform or "", one.workload, one.cluster or options.baseline_cluster or "")
+        for one in workloads
+    ]
+    is_explicit = any((options.metric, options.gate, options.baseline_ref, options.candidate_ref))
+    baseline, *rivals = _baselines(
+        options, choose_baseline(platforms, is_explicit=is_explicit and not options.platform)
+    )
     if rivals and baseline.ref:
         raise UsageError(f"--baseline-ref with {1 + len(rivals)} baselines, wanted: one", "swarmlab ab")
     missing = ""
@@ -40,8 +48,12 @@ def create_plans(
     arms, traits = prepare_arms(
         given, labels("--set", options.set), limits_of(options), [one.workload for one in workloads], versions=versions
     )
+    requests = [
+        replace(_to_request(options, one), platform=platform, baseline_count=1 + len(rivals))
+        for one, platform in zip(workloads, platforms, strict=True)
+    ]
     try:
-        plans = [replace(create_plan(_to_request(options, one), arms, traits), missing=missing) for one in workloads]
+        plans = [replace(create_plan(one, arms, traits), missing=missing) for one in requests]
     except ConflictingSettings as error:
         raise UsageError(str(error), "swarmlab ab") from error
     for plan in plans[1:]:
@@ -74,6 +86,7 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
             preemption_cost=options.preemption_cost or NO_COST,
             checkpoint=api.Duration(options.checkpoint or 0),
             move_time=api.Duration(options.move_time or 0),
+            platform=options.platform or "",
             limits=limits_of(options),
             metrics=() if is_for_programs or is_named else WITHOUT_ESTIMATES,
         ),
@@ -86,11 +99,10 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
         first_seed=options.first_seed,
         all_seeds=bool(options.all_seeds),
         accepts_metrics=bool(options.accept_metrics),
-        baseline_count=len(_baselines(options)),
     )
 
 
-def _baselines(options: argparse.Namespace) -> list[Arm]:
+def _baselines(options: argparse.Namespace, default: str) -> list[Arm]:
     return [
         Arm(
             strategy=strategy,
@@ -101,7 +113,7 @@ def _baselines(options: argparse.Namespace) -> list[Arm]:
             cluster=options.baseline_cluster or "",
             ref=options.baseline_ref or "",
         )
-        for strategy in dict.fromkeys(options.baseline or ["spread"])
+        for strategy in dict.fromkeys(options.baseline or [default])
         for rebalance in dict.fromkeys(options.baseline_rebalance or [options.rebalance or ""])
         for queue in dict.fromkeys(options.baseline_queue or [options.queue or ""])
     ]

@@ -44,6 +44,13 @@ KUBE = PlatformProfile("kubernetes", "Kubernetes", "kube", "opt-in", api.seconds
 PROFILES = {profile.name: profile for profile in (DOCKER, KUBE, SWARMLAB)}
 
 
+def get_profile(name: str) -> PlatformProfile:
+    """Return the profile with this name. Raises InvalidSpec."""
+    if name not in PROFILES:
+        raise api.InvalidSpec(f"the platform is {name!r}, wanted: one of {', '.join(PROFILES)}")
+    return PROFILES[name]
+
+
 def find_source(trace: Trace) -> PlatformProfile | None:
     """Return the platform for which the workload was written; None unless it is a stack, a manifest or an export."""
     form = trace.about.get("format")
@@ -58,15 +65,13 @@ def choose_profile(name: str, trace: Trace | None) -> PlatformProfile:
     Raises:
         InvalidSpec: The name is unknown, or the platform cannot run this workload.
     """
-    if name and name not in PROFILES:
-        raise api.InvalidSpec(f"the platform is {name!r}, wanted: one of {', '.join(PROFILES)}")
     if trace is None or trace.jobs:
         if name not in ("", SWARMLAB.name):
             what = "a scenario" if trace is None else "a workload with jobs"
             raise api.InvalidSpec(f"the platform of {what} is {name}, wanted: {SWARMLAB.name}")
         return SWARMLAB
     if name:
-        return PROFILES[name]
+        return get_profile(name)
     source = find_source(trace) or SWARMLAB
     # swarmlab's own cluster runs stacks, too.
     return SWARMLAB if source is DOCKER and trace.about.get("format") == "recording" else source

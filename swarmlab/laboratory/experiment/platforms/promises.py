@@ -8,8 +8,11 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.formats.docker_json.specs import service_spec_to_json
 from swarmlab.framework.store import Committed
-from swarmlab.scheduling.moves import MovePromise, to_promise_resource
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, PROMISE_KIND, MovePromise, to_promise_resource
 from swarmlab.scheduling.rebalancer.guards.docker_promises import make_spec_promise
+
+#: With the id of `PROMISE_EXTENSION`, tasks would also be replaced otherwise than in an arm without moves.
+_EXTENSION = replace(PROMISE_EXTENSION, id=api.ExtensionId("swarmlabpromise0000000001"))
 
 
 def store_promises(cluster: VirtualCluster, promises: Mapping[api.ServiceId, MovePromise]) -> None:
@@ -21,6 +24,8 @@ def store_promises(cluster: VirtualCluster, promises: Mapping[api.ServiceId, Mov
             actions.append(api.Create(wanted))
         elif stored.payload != wanted.payload:
             actions.append(api.Update(replace(stored, payload=wanted.payload)))
+    if actions and cluster.view.by_name(api.Extension, PROMISE_KIND) is None:
+        actions.insert(0, api.Create(_EXTENSION))
     if actions:
         cluster.commit(api.Changes.each(actions))
 

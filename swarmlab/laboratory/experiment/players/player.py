@@ -26,6 +26,7 @@ from swarmlab.laboratory.experiment.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
 from swarmlab.plugin import Host
+from swarmlab.scheduling.moves import PROMISE_EXTENSION
 
 #: Called with the cluster and the duration of the run before it begins.
 RunObserver = Callable[[CommittingCluster, api.Duration], None]
@@ -111,6 +112,8 @@ def create_player(
         settings=settings if can_move(host, settings) else None,
         placing_host=_load_platform_host(prepared.profile, host) if placer == "platform" else None,
     )
+    if placer == "platform":  # It marks a cluster that ignores swarmlab's labels when it replaces a task.
+        cluster.commit(api.Changes.atomic(api.Create(PROMISE_EXTENSION)))
     cluster.move_time = run.move_time
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)

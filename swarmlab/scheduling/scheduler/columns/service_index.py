@@ -13,6 +13,7 @@ from swarmlab.formats.kubernetes.rules import (
     PodTerm,
     pod_rules,
 )
+from swarmlab.formats.kubernetes.store_labels import SUCCESSOR
 from swarmlab.formats.kubernetes.workloads import REQUESTS
 from swarmlab.scheduling.facts.task_states import reservations
 
@@ -80,6 +81,8 @@ class PodServiceIndex:
         #: Changes with each service that comes or goes.
         self.version = 0
         self._attracted = 0
+        #: {service whose pods a rollout replaces: the service with the new pods}
+        self.successors: dict[api.ServiceId, api.ServiceId] = {}
 
     def __len__(self) -> int:
         return len(self._indexed)
@@ -100,6 +103,9 @@ class PodServiceIndex:
             self.remove_service(service.id)
             if new is not None:
                 self._add(service.id, new)
+        self.successors.pop(service.id, None)
+        if new is not None and (successor := service.spec.annotations.labels.get(SUCCESSOR)):
+            self.successors[service.id] = api.ServiceId(successor)
 
     def _add(self, service: api.ServiceId, new: _Indexed) -> None:
         self._indexed[service] = new
@@ -120,6 +126,7 @@ class PodServiceIndex:
         for anchor in _anchors_of_pod(old.rules):
             _discard(self._services, anchor, service)
         del self._indexed[service]
+        self.successors.pop(service, None)
 
     def _count_rules(self, service: api.ServiceId, indexed: _Indexed, sign: int) -> None:
         """Add (1) or remove (-1) the terms and ports of a service."""
