@@ -63,7 +63,8 @@ class CallModel:
 
         machines = nodes.to_list()
         used = {at: node for at, node in enumerate(machines) if node.ready or self.counts[:, at].any()}
-        self._zones, self._rtt = _read_zones(used, len(machines), _to_number(given["rtt_ms"], "calls.rtt_ms"))
+        default_rtt = _to_number(given["rtt_ms"], "calls.rtt_ms")
+        self._zones, self._rtt = _read_zones(used if len(flows) else {}, len(machines), default_rtt)
         self._rtt_in_zone = (self._rtt * self._zones).sum(1)
         #: Network time of the users' requests in each second, if a node has all tasks of a service.
         self._access = np.zeros(self.counts.shape)

@@ -2,10 +2,33 @@
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from random import Random
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, Placement, Plan, Strategy, level, place_in_turn
+
+
+class _NodeCycle:
+    """The position in the cycle."""
+
+    def __init__(self) -> None:
+        #: Id of the node that got the last task.
+        self._last = ""
+        #: {tasks in a branch of this version: `_last` at that point}, so that the same view gives the same plan.
+        self._version, self._starts = -1, dict[int, str]()
+
+    def place(self, group: Group, view: ClusterView) -> Placement | None:
+        ids, capacity, tasks = view.nodes.ids, view.capacity(group), int(view.nodes.tasks.sum())
+        if not capacity.any():
+            return None
+        if view.version != self._version:
+            self._version, self._starts = view.version, {}
+        turns = np.roll(np.arange(len(ids)), bisect_right(ids, self._starts.setdefault(tasks, self._last)))
+        counts = level(np.zeros(len(ids), np.int64), capacity, group.count, (turns,))
+        self._last = self._starts[tasks + int(counts.sum())] = ids[int((counts * len(ids) + turns).argmax())]
+        return Placement.of(group.id, counts)
 
 
 class RoundRobin(Strategy):
@@ -17,26 +40,12 @@ class RoundRobin(Strategy):
     places_singly = True
 
     def __init__(self) -> None:
-        #: Id of the node that got the last task.
-        self._last = ""
-        #: {tasks of a branch of this version: `_last` at that point}, so that the same view gives the same plan.
-        self._version, self._starts = -1, dict[int, str]()
+        #: By the generator of the scheduler. Dry runs have their own, and so do not advance its cycle.
+        self._cycles = WeakKeyDictionary[Random, _NodeCycle]()
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan that continues the cycle. Preferences and scores have no effect."""
-        if view.version != self._version:
-            self._version, self._starts = view.version, {}
-        self._last = self._starts.setdefault(int(view.nodes.tasks.sum()), self._last)
-        return place_in_turn(groups, view, self._place_group)
-
-    def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
-        ids, capacity = view.nodes.ids, view.capacity(group)
-        if not capacity.any():
-            return None
-        turns = np.roll(np.arange(len(ids)), bisect_right(ids, self._last))
-        counts = level(np.zeros(len(ids), np.int64), capacity, group.count, (turns,))
-        self._last = ids[int((counts * len(ids) + turns).argmax())]
-        return Placement.of(group.id, counts)
+        return place_in_turn(groups, view, self._cycles.setdefault(view.rng, _NodeCycle()).place)
 
     def formula(self) -> str:
         return "the next node with free capacity after that of the previous task"

@@ -29,7 +29,7 @@ class Fullest(Strategy):
 """
 AB = (
     "ab --candidate ./fullest.py:Fullest --cluster 3x4cpu/8GiB --workload poisson:rate=1/s,tasks=8,cpu=1 --seeds 4"
-    " --report-only --json report.json"
+    " --baseline spread --baseline round-robin --report-only --json report.json"
 )
 
 
@@ -65,8 +65,10 @@ def compare(*words: str, nodes: int = 0, **variables: str) -> dict[str, Any]:
     report: dict[str, Any] = json.loads(Path("report.json").read_text())
     del report["command"]
     [comparison] = report["comparisons"]
-    comparison["effects"] = [effect for effect in comparison["effects"] if effect.get("better")]
-    assert comparison["effects"]
+    [other] = comparison["other_baselines"]
+    for one in comparison, other:
+        one["effects"] = [effect for effect in one["effects"] if effect.get("better")]
+        assert one["effects"]
     return report
 
 

@@ -1,0 +1,106 @@
+"""`ab --paper`: its numbers are those of the runs, and its table compiles."""
+
+import csv
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from msgspec.structs import replace
+
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import MetricChange
+from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.ab.trial import SeedMetrics, TrialPlan, TrialReport
+from swarmlab.laboratory.experiment.runs import Arm, Run
+from swarmlab.laboratory.reports.mean_charts import bar_chart, compute_means, label_metric, line_chart
+from swarmlab.laboratory.reports.paper import write_paper
+from swarmlab.laboratory.reports.sweep_charts import list_slices
+
+ODD = r"[x]_{a}&#$%^~\input<|>"
+#: Student's quantile for three values, times their standard error.
+MARGIN = 4.3027 * 0.1 / 3**0.5
+
+
+def a_report():
+    """The candidate has failed at seed 3."""
+    values = {"old": {1: 0.1, 2: 0.2, 3: 0.9, 4: 0.3}, ODD: {1: 0.5, 2: 0.6, 4: 0.7}}
+    runs = (
+        SeedMetrics(arm=arm, seed=seed, metrics={"packing": own[seed]}) for arm, own in values.items() for seed in own
+    )
+    effect = MetricChange(
+        metric="packing", better="higher", counts=True, role="aim", baseline=0.2, candidate=0.6, difference=0.4
+    )
+    comparison = Comparison(
+        candidate=ODD, baseline="old", seeds=3, identical=False, verdict="better", reason="", effects=(effect,)
+    )
+    plan = TrialPlan(arms=tuple(Arm(name=name, strategy="") for name in values), setting=Run(workload="w", strategy=""))
+    return TrialReport(
+        plan=plan, verdict="better", comparisons=(comparison,), runs=(*runs,), seeds=4, command="ab\n\\bad", version="9"
+    )
+
+
+def write(directory, *workloads):
+    sweep = SweepReport(verdict="better", workloads=workloads, reports=(a_report(),) * len(workloads))
+    return write_paper(directory, sweep, [{"old": {}, ODD: {}}] * len(workloads))
+
+
+def test_bars_and_lines_show_means_and_intervals_without_color():
+    report = a_report()
+    old, old_error, new, new_error = bar_chart(report, "packing").marks
+    assert (max(old.x), max(new.x), min(old_error.x)) == pytest.approx((20, 60, 0))
+    assert (min(new_error.x), max(new_error.x)) == pytest.approx((60 - 100 * MARGIN, 60 + 100 * MARGIN), rel=1e-4)
+    [sweep] = list_slices([report, report], ["n=1", "n=2"])
+    chart = line_chart(sweep, "packing", label_metric([report], "packing"))
+    lines = [(mark.label, mark.style, mark.symbol, round(mark.y[1])) for mark in chart.marks if mark.label]
+    assert (lines, len(chart.marks)) == ([(ODD, "-", "o", 60), ("old", "-.", "s", 20)], 6)
+    assert (chart.y.first, chart.y.label) == (0, "packing density (%)")
+    assert compute_means(replace(report, plan=replace(report.plan, same_tasks=True)), "packing")["old"].margin is None
+
+
+@pytest.mark.slow
+def test_the_tables_have_the_seeds_that_all_arms_share(tmp_path):
+    assert write(tmp_path, "n=1", "n=2") == ["table.tex", "table.csv", "packing-by-n.{pdf,svg}"]
+    old, new, *_ = csv.DictReader((tmp_path / "table.csv").read_text().splitlines(keepends=True))
+    assert (float(old["packing"]), float(old["packing_margin"])) == pytest.approx((0.2, MARGIN), rel=1e-4)
+    assert (old["role"], new["verdict"], new["seeds"], new["version"]) == ("baseline", "better", "1-2 4", "9")
+    text = (tmp_path / "table.tex").read_text()
+    assert r"n=2 & old & $20.0 \pm 24.8$ & -- & baseline \\" in text
+    assert r"$\mathbf{60.0} \pm 24.8$ & -- & better" in text
+    assert "Seeds 1-2 4; swarmlab 9." in text
+
+
+@pytest.mark.live
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex, with Debian's texlive-latex-recommended")
+@pytest.mark.parametrize("workloads", [["w"], [ODD, "b"]])
+def test_table_and_figure_compile(tmp_path, workloads):
+    figure = write(tmp_path, *workloads)[-1].partition(".")[0]
+    (tmp_path / "main.tex").write_text(
+        r"\documentclass{article}\usepackage{booktabs,graphicx}"
+        rf"\begin{{document}}\input{{table}}\includegraphics{{{figure}}}\end{{document}}"
+    )
+    subprocess.run(["pdflatex", "-halt-on-error", "main"], cwd=tmp_path, stdin=subprocess.DEVNULL, check=True)
+    assert "Overfull" not in (tmp_path / "main.log").read_text()
+
+
+@pytest.mark.slow
+def test_the_flag_overwrites_only_its_own_tables(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    words = [
+        "ab",
+        "--candidate=binpack",
+        "--workload=services:count=2",
+        "--cluster=4x8cpu/32GiB",
+        "--seeds=2",
+        "--jobs=1",
+    ]
+    words += ["--gate=packing >= -5%", "--report-only", "--paper=out"]
+    figures = {(run_command(words).code, Path("out/packing.pdf").read_bytes()) for _ in range(2)}
+    assert [code for code, _ in figures] == [0]
+    rows = list(csv.DictReader(Path("out/table.csv").read_text().splitlines()))
+    assert [float(row["decision_ms_p50"]) > 0 and "--paper=out" in row["command"] for row in rows] == [True, True]
+    Path("out/table.tex").write_text("mine")
+    assert "has not written out/table.tex" in run_command(words).err
+    assert "wanted: a writable directory" in run_command([*words[:-1], "--paper=out/table.tex"]).err
+    assert Path("out/table.tex").read_text() == "mine"

@@ -1,0 +1,180 @@
+"""Plugin `calls`, against calculations by hand, the queueing simulator Ciw, and a published placement."""
+
+import gzip
+import json
+import os
+import random
+from pathlib import Path
+
+import numpy as np
+import pytest
+from swarmlab_plugins.calls import CallModel
+
+from swarmlab import api
+from swarmlab.laboratory import run_workload
+from swarmlab.plugin import hookimpl
+
+ZONES = "2x1cpu/8GiB@zone=a,rtt.a=2,rtt.b=20+1x2cpu/8GiB@zone=b,rtt.a=30,speed=2"
+PAIR = {"web": "requests=10|from=a|talks.api=100", "api": "work_ms=5"}
+M3 = Path(os.environ.get("SWARMLAB_DATA", "data"), "affinity")
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(services, cluster=ZONES, plugins=("calls",), late=(), **more):
+        rows = (f"{10 * (name in late)},{name},0.01,{labels}\n" for name, labels in services.items())
+        (tmp_path / "app.csv").write_text("arrival,service,cpus,labels\n" + "".join(rows))
+        return run_workload(tmp_path / "app.csv", cluster, plugins=plugins, **more)
+
+    return run
+
+
+@pytest.fixture
+def measure(run):
+    """Return a function that measures {service: the numbers of its nodes}."""
+
+    def measure(services, placement, cluster=ZONES, **options):
+        @hookimpl
+        def swarmlab_metrics(view):
+            model = CallModel(view, **options)
+            counts, columns = 0 * model.counts, np.argsort(view.nodes.hostnames)
+            for name, nodes in placement.items():
+                np.add.at(counts[model.rows[view.services[name].id]], columns[nodes], 1)
+            return model.measure(counts)
+
+        metrics = run(services, cluster, [swarmlab_metrics]).metrics
+        return [metrics[name] for name in ("response_ms", "network_ms", "remote_calls", "saturated_calls")]
+
+    return measure
+
+
+@pytest.mark.parametrize(
+    ("web", "callee", "routing", "on_node", "network", "remote"),
+    [
+        ([0], [0], "overlay", 5 / 0.5, 2, 0),
+        ([0], [1], "overlay", 5 / 0.5, 2 + 10 * 2, 1),
+        ([0], [2], "overlay", 2.5 / (1 - 0.125**2), 2 + 10 * 20, 1),
+        ([2], [0], "local", 5 / 0.5, 30 + 10 * 30, 1),
+        ([0, 1], [0, 1], "overlay", 5 / 0.75, 2 + 5 * 2, 0.5),
+        ([0, 1], [0, 1], "local", 5 / 0.75, 2, 0),
+        ([0, 2], [0, 1], "local", 5 / 0.75, 16 + 5 * 30, 0.5),
+    ],
+)
+def test_the_formulas_for_one_and_two_servers(measure, web, callee, routing, on_node, network, remote):
+    found = measure(PAIR, {"web": web, "api": callee}, routing=routing)
+    assert found == pytest.approx([10 * on_node + network, network, remote, 0])
+
+
+def test_saturated_and_unplaced_services_time_out(measure):
+    busy = PAIR | {"api": "work_ms=11"}
+    assert measure(busy, {"web": [0], "api": [0]}, timeout_ms=100) == pytest.approx([1002, 2, 0, 100 / 110])
+    assert measure(PAIR, {"web": [0]}) == pytest.approx([100_002, 2, 1, 100 / 110])
+
+
+def test_without_requests_and_zones_a_call_is_measured(measure):
+    services = {"web": "talks.api=50", "api": "work_ms=5"}
+    assert measure(services, {"web": [0], "api": [1]}, "2x0.5cpu/1GiB") == pytest.approx([20.5, 0.5, 1, 0])
+    assert measure(services, {"web": [0], "api": [1]}, "2x512cpu/1GiB", rtt_ms=3) == pytest.approx([8, 3, 1, 0])
+
+
+@pytest.mark.parametrize(
+    ("labels", "more", "message"),
+    [
+        ("talks.apo=1", {}, "the label talks.apo of web names no service, wanted: one such as api"),
+        ("talks.api=-1", {}, "the label talks.api of web is '-1', wanted: a number from 0"),
+        ("requests=nan", {}, "the label requests of web is 'nan'"),
+        ("work_ms=4ms", {}, "the label work_ms of web is '4ms'"),
+        ("from=c", {}, "lacks the label rtt.c, .* web has the label from=c"),
+        ("talks.api=1", {"cluster": ZONES.replace(",rtt.b=20", "")}, "lacks the label rtt.b"),
+        ("talks.api=1", {"cluster": ZONES.replace("rtt.a=2,", "")}, "lacks the label rtt.a"),
+        ("talks.api=1", {"cluster": ZONES + "+1x1cpu/1GiB"}, "lacks the label zone"),
+        ("talks.api=1", {"cluster": ZONES.replace("speed=2", "speed=0")}, "label speed .* above 0"),
+        ("talks.api=1", {"parameters": {"calls.routing": "near"}}, "calls.routing is 'near'"),
+    ],
+)
+def test_errors_name_the_label(run, labels, more, message):
+    with pytest.raises(api.PluginError, match=message):
+        run(PAIR | {"web": labels}, **more)
+
+
+def test_only_the_response_time_is_an_objective_and_absent_labels_cause_no_note(run):
+    result = run(PAIR)
+    assert ([name for name, better in result.directions.items() if better], result.notes) == (["response_ms"], ())
+    assert "calls has measured nothing" in " ".join(run({"web": ""}).notes)
+
+
+def test_services_may_arrive_later(run):
+    assert run(PAIR, late=["api"]).series["remote_calls"][-1] == 1
+    series = run(PAIR | {"more": "requests=80|work_ms=5"}, "1x1cpu/1GiB@rtt.a=0", late=["more"]).series["response_ms"]
+    assert (series[0], series[-1]) == pytest.approx((100, 180 * 50 / 90))
+
+
+def test_a_short_name_means_the_service_of_the_same_stack(tmp_path):
+    for stack, work in ("one", 1), ("two", 100):
+        (tmp_path / f"{stack}.yml").write_text(
+            f"services:\n  web: {{image: x, deploy: {{labels: {{talks.api: {int(stack == 'one')}}}}}}}\n"
+            f"  api: {{image: x, deploy: {{labels: {{work_ms: {work}}}}}}}\n"
+        )
+    result = run_workload(f"{tmp_path}/two.yml + {tmp_path}/one.yml", "1x8cpu/8GiB", plugins=["calls"])
+    assert result.metrics["response_ms"] == pytest.approx(1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(12))
+def test_ciw_gives_the_same_response_time(measure, seed):
+    """Ciw plays each request through a chain of four services. The busiest node has a utilization of 60 %."""
+    import ciw
+
+    rng, cores, rtt = random.Random(seed), (1, 2, 4), 3
+    work = [rng.choice([2, 4, 8]) for _ in range(4)]
+    placement = [rng.choices(range(3), k=rng.choice([1, 1, 2])) for _ in work]
+    demand = sum(ms * np.bincount(nodes, minlength=3) / len(nodes) for ms, nodes in zip(work, placement, strict=True))
+    rate = 600 / (demand / cores).max()
+
+    class Work(ciw.dists.Distribution):
+        def sample(self, t=None, ind=None):
+            return ind.work.pop(0) * rng.uniform(0.5, 1.5)
+
+    def route(request, _simulation):
+        nodes = [rng.choice(own) for own in placement]
+        request.work, request.network = list(work), rtt * np.count_nonzero(np.diff(nodes))
+        return [node + 2 for node in nodes]
+
+    ciw.seed(seed)
+    network = ciw.create_network(
+        arrival_distributions=[ciw.dists.Exponential(rate / 1000), None, None, None],
+        service_distributions=[ciw.dists.Deterministic(0), Work(), Work(), Work()],
+        number_of_servers=[float("inf")] * 4,
+        ps_thresholds=[1, *cores],
+        routing=ciw.routing.ProcessBased(route),
+    )
+    simulation = ciw.Simulation(network, node_class=[ciw.Node] + [ciw.PSNode] * 3)
+    simulation.simulate_until_max_customers(12_000)
+    done = simulation.nodes[-1].all_individuals
+    played = np.mean([one.data_records[-1].exit_date - one.data_records[0].arrival_date + one.network for one in done])
+    services = {
+        f"s{at}": f"work_ms={ms}|requests={rate * (at == 0)}" + f"|talks.s{at + 1}={rate}" * (at < 3)
+        for at, ms in enumerate(work)
+    }
+    cluster = "+".join(f"1x{count}cpu/1GiB" for count in cores)
+    computed = measure(services, dict(zip(services, placement, strict=True)), cluster, rtt_ms=rtt)[0]
+    print(f"error: {computed / played - 1:+.1%}")
+    assert computed == pytest.approx(played, rel=0.05)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not M3.is_dir(), reason=f"{M3}: no such directory; set SWARMLAB_DATA to its parent")
+@pytest.mark.parametrize(("routing", "local"), [("local", 0.849), ("overlay", 0.439)])
+def test_the_published_placement_of_m3(measure, routing, local):
+    data, best = (
+        json.loads(gzip.decompress((M3 / f"{one}.json.gz").read_bytes())) for one in ("M3", "M3-best-placement")
+    )
+    nodes = {container: at for at, containers in enumerate(best.values()) for container in containers}
+    placement = {one["Service"]: [nodes[each] for each in one["ContainerList"]] for one in data["ServiceList"]}
+    services = {
+        name: "|".join(
+            f"talks.{one['Service2']}={one['Traffic']}" for one in data["TrafficList"] if one["Service1"] == name
+        )
+        for name in placement
+    }
+    assert round(1 - measure(services, placement, "96x8cpu/8GiB", routing=routing)[2], 3) == local
