@@ -27,6 +27,9 @@ sys.dont_write_bytecode = False
 # Overlays change the links and rules of their machine. Only hosts in network namespaces of their own have them.
 os.environ["SWARMLAB_OVERLAY"] = "off"
 
+# Images are looked up only in the registries that tests start.
+os.environ["SWARMLAB_REGISTRIES"] = "127.0.0.1"
+
 # A shell that starts pytest in the background makes it ignore Ctrl-C. Every process of a test would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

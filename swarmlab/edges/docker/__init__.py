@@ -1,6 +1,7 @@
 """Client of a Docker Engine.
 
-Duty: the only connection to an Engine, for all who need one: requests, streams, and what went wrong.
+Duty: the only connection to an Engine, for all who need one: requests, streams, and what went wrong. It also
+reads images that an Engine lacks from their registries.
 Takes: an address; without one, that of the environment.
 Gives: the Engine's answers; errors as `ExecutorError`s.
 Never: interprets answers; `docker_json` does.

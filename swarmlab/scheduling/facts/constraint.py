@@ -21,7 +21,7 @@ PLATFORM, DRIVERS = " platform", " drivers"
 _KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE | re.ASCII)
 _VALUE = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE | re.ASCII)
 _OPERATORS = ("==", "!=")
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def canonical_key(key: str) -> str | None:
@@ -174,7 +174,7 @@ def unmet_constraints(constraints: Sequence[str], node: api.Node) -> list[Constr
 
 def normalize_architecture(name: str) -> str:
     """Return the usual name of an architecture that has two."""
-    return _ARCHITECTURES.get(name, name)
+    return ARCHITECTURES.get(name, name)
 
 
 def attribute_text(node: api.Node, key: str) -> str:

@@ -1,6 +1,6 @@
 """Reads the nodes and running tasks of a Docker swarm, from the Docker API or from what `docker inspect` prints.
 
-It only reads from the Docker API.
+It only reads: from the Docker API, and from the registries of images that the manager lacks. Files need neither.
 
 All tasks arrive at 0, services in the order of their creation. Nodes that are drained or not ready are down.
 Tasks that the input lists begin on their nodes.
@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from posixpath import normpath
 from typing import Any
 
 import msgspec
@@ -44,15 +45,21 @@ def read_swarm(address: str) -> Trace:
     """
     # The caller may have an event loop, as notebooks do.
     with ThreadPoolExecutor(1) as pool:
-        return trace_from_api(*pool.submit(asyncio.run, _read_lists(address)).result())
+        return pool.submit(asyncio.run, _read_trace(address)).result()
 
 
-async def _read_lists(address: str) -> list[list[Any]]:
+async def _read_trace(address: str) -> Trace:
     from swarmlab.edges.docker import Engine, EngineApiError, EngineUnavailableError
+    from swarmlab.edges.docker.image_reader import ImageReader
 
     engine = Engine(address or None)
     try:
-        return [await engine.get_json(path) for path in ("/nodes", "/services", "/tasks")]
+        nodes, services, tasks = [await engine.get_json(path) for path in ("/nodes", "/services", "/tasks")]
+        specs = (service["Spec"] for service in services if "Replicated" in service["Spec"]["Mode"])
+        containers = [each for spec in specs if (each := spec["TaskTemplate"].get("ContainerSpec"))]
+        images, names = ImageReader(engine), {each["Image"] for each in containers}
+        await images.read_engine(names)
+        await images.read_registries(map(_read_node, nodes))
     except EngineUnavailableError as error:
         raise api.NotFound(f"no Docker Engine: {error}") from error
     except EngineApiError as error:
@@ -61,6 +68,21 @@ async def _read_lists(address: str) -> list[list[Any]]:
         ) from error
     finally:
         await engine.close()
+    facts = images.facts
+    for container in containers:
+        _mount_declared_volumes(container, facts.get(container["Image"], api.ImageFacts()))
+    trace = trace_from_api(nodes, services, tasks)
+    if unread := sorted(names - facts.keys()):
+        trace.about = {**trace.about, "unread_images": unread}
+    return trace
+
+
+def _mount_declared_volumes(container: dict[str, Any], image: api.ImageFacts) -> None:
+    """Add the anonymous volumes that Docker creates for the image, since they block moves."""
+    mounts = container.get("Mounts") or []
+    targets = {normpath(mount["Target"]) for mount in mounts}
+    declared = [{"Type": "volume", "Target": path} for path in image.volumes if normpath(path) not in targets]
+    container["Mounts"] = mounts + declared
 
 
 def read_docker(path: Path) -> Trace:

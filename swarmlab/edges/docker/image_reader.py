@@ -1,0 +1,109 @@
+"""Finds the declared volumes of a swarm's images: in the manager's Engine, or else in their registries."""
+
+import asyncio
+import math
+import os
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+from urllib.parse import quote
+
+from swarmlab import api
+from swarmlab.api.images import is_image_id, is_pinned, registry_of
+from swarmlab.edges.docker.engine import Engine
+from swarmlab.edges.docker.errors import EngineApiError
+from swarmlab.formats.docker_json.tasks import image_facts_from_json
+from swarmlab.scheduling.facts.constraint import ARCHITECTURES
+
+#: The hosts of the registries that may be contacted, separated by commas. Unset: all.
+REGISTRIES_VARIABLE = "SWARMLAB_REGISTRIES"
+#: Seconds between two readings from the Engine, which may have pulled the image, or another one under its tag.
+ENGINE_SECONDS = 15.0
+#: The same for a registry, if the image has no digest or could not be read.
+REGISTRY_SECONDS = 300.0
+_CONCURRENT_LOOKUPS = 4
+
+
+class ImageReader:
+    """Caches the facts of images. Errors of the connection to the Engine are `ExecutorError`s."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        #: {image: (its facts or the Engine's HTTP status, when that expires)}
+        self._local: dict[str, tuple[api.ImageFacts | int, float]] = {}
+        #: {image: (its facts or why there are none, when that expires)}
+        self._remote: dict[str, tuple[api.ImageFacts | str, float]] = {}
+
+    @property
+    def facts(self) -> dict[str, api.ImageFacts]:
+        """{image: its facts}, of those that could be read."""
+        results = (*self._remote.items(), *self._local.items())
+        return {name: found for name, (found, _) in results if isinstance(found, api.ImageFacts)}
+
+    @property
+    def errors(self) -> dict[str, str]:
+        """{image that the Engine lacks: why its lookup has failed}."""
+        facts = self.facts
+        return {name: why for name, (why, _) in self._remote.items() if isinstance(why, str) and name not in facts}
+
+    async def read_engine(self, images: Iterable[str]) -> None:
+        """Read these images from the Engine, and drop all others."""
+        now, known = asyncio.get_running_loop().time(), self._local
+        self._local = {
+            name: known[name]
+            if name in known and now < known[name][1]
+            else (await self._inspect(name), now + ENGINE_SECONDS)
+            for name in sorted(images)
+        }
+        self._remote = {name: found for name, found in self._remote.items() if name in self._local}
+
+    async def _inspect(self, name: str) -> api.ImageFacts | int:
+        try:
+            return image_facts_from_json(await self._engine.get_json(f"/images/{quote(name, safe='/:@')}/json"))
+        except EngineApiError as error:
+            return error.status
+
+    async def read_registries(self, nodes: Iterable[api.Node]) -> None:
+        """Look up the images that the Engine lacks or a proxy withholds, for the architectures of these nodes."""
+        now = asyncio.get_running_loop().time()
+        lacking = (name for name, (found, _) in self._local.items() if found in (403, 404))
+        if not (due := [name for name in lacking if self._remote.get(name, ("", now))[1] <= now]):
+            return
+        platforms = (node.description.platform for node in nodes if node.description is not None)
+        architectures = {_to_image_architecture(each.architecture) for each in platforms if each is not None}
+        try:
+            settings = (await self._engine.get_json("/info")).get("RegistryConfig") or {}
+        except EngineApiError:  # A proxy withholds it. Then registries need TLS.
+            settings = {}
+        slots = asyncio.Semaphore(_CONCURRENT_LOOKUPS)
+        #: {registry: error}, so that its other images do not wait for the same timeout.
+        unreachable: dict[str, str] = {}
+
+        async def look_up(name: str) -> None:
+            async with slots:
+                try:
+                    found = unreachable.get(registry_of(name)) or await _look_up(name, architectures, settings)
+                except api.ExecutorError as error:
+                    found = str(error)
+                    if error.temporary:
+                        unreachable[registry_of(name)] = found
+            is_final = is_pinned(name) and not isinstance(found, str)
+            self._remote[name] = found, math.inf if is_final else now + REGISTRY_SECONDS
+
+        async with asyncio.TaskGroup() as group:
+            for name in due:
+                group.create_task(look_up(name))
+
+
+def _to_image_architecture(name: str) -> str:
+    return "arm" if name.startswith("armv") else ARCHITECTURES.get(name, name)
+
+
+async def _look_up(image: str, architectures: Collection[str], settings: Mapping[str, Any]) -> api.ImageFacts:
+    if is_image_id(image):
+        raise api.ExecutorError("no registry has the id of an image")
+    registry, allowed = registry_of(image), os.environ.get(REGISTRIES_VARIABLE)
+    if allowed is not None and {registry, registry.partition(":")[0]}.isdisjoint(map(str.strip, allowed.split(","))):
+        raise api.ExecutorError(f"{REGISTRIES_VARIABLE} does not list {registry}")
+    from swarmlab.edges.docker.registry import read_image_facts  # slow to import
+
+    return await asyncio.to_thread(read_image_facts, image, architectures, settings)

@@ -1,0 +1,186 @@
+"""Reads the configuration of an image from its registry, without its layers. The calls block.
+
+ORAS handles the authentication. Its own requests are not used: they have no timeout, and retry for two minutes.
+"""
+
+import hashlib
+import logging
+import os
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+from socket import gethostbyname
+from typing import Any
+from urllib.parse import urlsplit
+
+import docker.auth
+import docker.errors
+import msgspec
+import requests
+from oras.auth import get_auth_backend
+from oras.auth.utils import parse_auth_header
+
+from swarmlab import api
+from swarmlab.api.images import DOCKER_HUB, familiar_image
+from swarmlab.formats.docker_json.tasks import image_facts_from_json
+
+TIMEOUT_SECONDS = 5.0
+#: The size up to which registries must accept a manifest.
+_MAX_BYTES = 4 * 2**20
+_HUB_HOST = "registry-1.docker.io"
+_CERTIFICATES = Path("/etc/docker/certs.d")
+_ACCEPT = (
+    "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, "
+    "application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
+)
+# It would print a refused login, which `read_image_facts` raises.
+logging.getLogger("oras.logger").addHandler(logging.NullHandler())
+
+
+class _Descriptor(msgspec.Struct):
+    digest: str
+    platform: dict[str, Any] = {}
+
+
+class _ImageDocument(msgspec.Struct):
+    """An index has `manifests`, and a manifest has `config`."""
+
+    manifests: list[_Descriptor] = []
+    config: _Descriptor | None = None
+
+
+class _TimedSession(requests.Session):
+    def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
+        return super().send(request, **{**options, "timeout": TIMEOUT_SECONDS})
+
+
+def read_image_facts(image: str, architectures: Collection[str], engine_settings: Mapping[str, Any]) -> api.ImageFacts:
+    """Return the facts of an image, with the volumes that it declares on any of these architectures.
+
+    `engine_settings` is the `RegistryConfig` of an Engine, which names the insecure registries.
+
+    Raises:
+        ExecutorError: The image cannot be read. It is temporary if the registry is unreachable.
+    """
+    try:
+        tagged, _, digest = image.partition("@")
+        name, _, tag = familiar_image(tagged).rpartition(":")
+        with _TimedSession() as session:
+            return _ImageRepository(session, name, engine_settings).read_facts(digest or tag, architectures)
+    except (requests.ConnectionError, requests.Timeout) as error:
+        # The text of the error may have a signed URL.
+        raise api.ExecutorError(f"its registry is unreachable ({type(error).__name__})", temporary=True) from error
+    except (OSError, ValueError, AttributeError, TypeError, msgspec.DecodeError) as error:
+        raise api.ExecutorError(f"the response of its registry is invalid ({type(error).__name__})") from error
+    except docker.errors.DockerException as error:
+        raise api.ExecutorError(f"its name, or the credentials of docker login, cannot be read: {error}") from error
+
+
+class _ImageRepository:
+    """One repository. It has its own session and token, so neither reaches another registry."""
+
+    def __init__(self, session: requests.Session, name: str, engine_settings: Mapping[str, Any]) -> None:
+        self._session, self._engine_settings = session, engine_settings
+        self._registry, path = docker.auth.resolve_repository_name(name)
+        is_hub = self._registry == DOCKER_HUB
+        prefix = "library/" if is_hub and "/" not in path else ""
+        self._url = f"https://{_HUB_HOST if is_hub else self._registry}/v2/{prefix}{path}"
+        self._headers = {"Accept": _ACCEPT}
+        authority = _CERTIFICATES / self._registry / "ca.crt"
+        self._verify: str | bool = str(authority) if os.access(authority, os.R_OK) else True
+
+    def read_facts(self, reference: str, architectures: Collection[str]) -> api.ImageFacts:
+        if ":" not in reference:  # A tag. Docker Hub does not count HEAD as a pull.
+            with self._request("HEAD", f"manifests/{reference}") as response:
+                reference = response.headers.get("Docker-Content-Digest", reference)
+        top = self._read_manifest(reference)
+        variants = [each for each in top.manifests if each.platform.get("architecture") in architectures]
+        manifests = [self._read_manifest(each.digest) for each in variants] or [top]
+        configs = [self._read("blobs", each.config.digest) for each in manifests if each.config is not None]
+        if len(configs) < len(manifests):
+            raise api.ExecutorError(f"its registry has no image for {', '.join(sorted(architectures))}")
+        found = [image_facts_from_json({"Config": msgspec.json.decode(each).get("config")}) for each in configs]
+        volumes = {path for facts in found for path in facts.volumes}
+        return api.ImageFacts(tuple(sorted(volumes)), all(facts.has_health_check for facts in found))
+
+    def _read_manifest(self, reference: str) -> _ImageDocument:
+        return msgspec.json.decode(self._read("manifests", reference), type=_ImageDocument)
+
+    def _read(self, kind: str, reference: str) -> bytes:
+        """Return a document. It is cached by its digest, since the rate limit of a registry also applies to nodes."""
+        with suppress(OSError, RuntimeError):  # Not cached, or there is no home directory.
+            if _to_digest(cached := _cache_file(reference).read_bytes()) == reference:
+                return cached
+        data = b""
+        with self._request("GET", f"{kind}/{reference}") as response:
+            for chunk in response.iter_content(2**16):
+                if len(data := data + chunk) > _MAX_BYTES:
+                    raise api.ExecutorError(f"its registry sends more than {_MAX_BYTES} bytes for {reference}")
+        if ":" in reference and _to_digest(data) != reference:
+            raise api.ExecutorError(f"its registry sends {_to_digest(data)}, wanted: {reference}")
+        with suppress(OSError, RuntimeError):  # It is then requested again.
+            file = _cache_file(reference)
+            file.parent.mkdir(0o700, parents=True, exist_ok=True)
+            file.write_bytes(data)
+        return data
+
+    def _request(self, method: str, path: str) -> requests.Response:
+        def send() -> requests.Response:
+            url = f"{self._url}/{path}"
+            return self._session.request(method, url, headers=self._headers, verify=self._verify, stream=True)
+
+        try:
+            response = send()
+        except requests.ConnectionError:
+            if "Authorization" in self._headers or not self._is_insecure():
+                raise
+            self._url = self._url.replace("https:", "http:", 1)
+            response = send()
+        # After a redirect, the challenge may be that of another server.
+        if response.status_code == 401 and urlsplit(response.url)[:2] == urlsplit(self._url)[:2]:
+            with response:
+                self._authenticate(response)
+            response = send()
+        if response.status_code != 200:
+            response.close()
+            remedy = f"; try 'docker login {self._registry}'" if response.status_code in (401, 403) else ""
+            raise api.ExecutorError(f"its registry responds with HTTP status {response.status_code}{remedy}")
+        return response
+
+    def _authenticate(self, refusal: requests.Response) -> None:
+        """Set the header for the challenge. Only this registry and its token service get its credentials."""
+        challenge = refusal.headers.get("WWW-Authenticate", "")
+        is_basic, own = challenge.lower().startswith("basic"), urlsplit(self._url)
+        receiver = own if is_basic else urlsplit(parse_auth_header(challenge).realm or "")
+        # Without TLS, anybody on the way could have named the token service.
+        is_trusted = receiver.scheme == "https" if own.scheme == "https" else receiver.hostname == own.hostname
+        stored = docker.auth.load_config().resolve_authconfig(self._registry) if is_trusted else None
+        login = {key.lower(): value for key, value in (stored or {}).items()}
+        backend = get_auth_backend("basic" if is_basic else "token", self._session, tls_verify=self._verify)
+        if login.get("password"):
+            backend.set_basic_auth(login.get("username", ""), login["password"])
+        elif is_basic:  # The backend would send $ORAS_PASS to any registry.
+            return
+        self._headers, _ = backend.authenticate_request(refusal, self._headers)
+
+    def _is_insecure(self) -> bool:
+        """Return whether the Engine would use this registry without TLS."""
+        if (index := (self._engine_settings.get("IndexConfigs") or {}).get(self._registry)) is not None:
+            return not index.get("Secure", True)
+        try:
+            address = ip_address(gethostbyname(urlsplit(self._url).hostname or ""))
+        except OSError:
+            return False
+        networks = self._engine_settings.get("InsecureRegistryCIDRs") or ()
+        return address.is_loopback or any(address in ip_network(each, strict=False) for each in networks)
+
+
+def _to_digest(data: bytes) -> str:
+    return f"sha256:{hashlib.sha256(data).hexdigest()}"
+
+
+def _cache_file(reference: str) -> Path:
+    # The reference may come from a registry, so it is no safe file name.
+    name = hashlib.sha256(reference.encode()).hexdigest()
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "images" / name
