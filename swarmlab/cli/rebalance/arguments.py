@@ -11,7 +11,8 @@ def add_allowances(parser: Parser) -> None:
     parser.many(
         "--allow",
         "WHAT",
-        "one-replica: move services with one replica, too, in the order of their updates; unknown-image: move tasks "
+        "one-replica: move services with one replica, too, with brief downtime unless their updates start first; "
+        "unknown-image: move tasks "
         "although their image cannot be read, and lose the data of any volume that it declares; may be repeated",
     )
     parser.many(
@@ -133,7 +134,10 @@ def set_arguments(parser: Parser) -> None:
       hours           times of day in UTC in which automatic moves are allowed, such as 22:00-06:00 (always)
       make-room       true: move tasks automatically so that waiting ones fit, also in mode plan (false)
       only-labelled   true: automatic plans move only services with the label swarmlab.rebalance=auto (false)
-      allow           one-replica, unknown-image: as the label swarmlab.rebalance.allow, for all services (none)
+      allow           for all services (none). one-replica: move single replicas, with brief downtime unless their
+                      updates start first; with the label swarmlab.rebalance.allow=one-replica instead, the new task
+                      starts first, unless it can write to shared storage. unknown-image: move tasks whose image
+                      cannot be read
       shared          folders and volumes that have the same data on all nodes, such as /mnt/nfs (none)
       return-wait     time for which automatic moves keep away from a node that has joined or returned (0s)
     """

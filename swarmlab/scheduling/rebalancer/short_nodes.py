@@ -1,13 +1,15 @@
 """Finds the nodes that stay far below their share of the tasks, and the step of the owner that would refill them.
 
-There are two steps, each for all services: to let single replicas move, and to declare a folder as shared. What a step
-brings is not estimated. The plan is made again with it, and without the guards that time alone ends.
+There are three steps, each for all services: to let single replicas move, to declare a folder as shared, and to accept
+unreadable images. What a step brings is not estimated. The plan is made again with it, and without the guards that time
+alone ends.
 """
 
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import combinations
 from pathlib import PurePosixPath
 from posixpath import normpath
 from typing import NamedTuple
@@ -17,10 +19,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Counts, Move, NodeTable, Trigger
-from swarmlab.plugin.move_rules import ONE_REPLICA, is_below, split_list
-from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
+from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
-from swarmlab.scheduling.moves import takes_service_down
+from swarmlab.scheduling.moves import ORDER, takes_service_down
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
@@ -105,12 +107,12 @@ def find_short_nodes(
     if not places:
         return ShortNodes()
     gains = {step: int((try_step(step).guests - has)[places].sum()) for step in steps}
-    first = max(steps[:2], key=gains.__getitem__)
-    # The best single step comes first. Both follow if it is not enough.
-    needs_both = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
+    first = max((step for step in steps if len(step.allow + step.shared) == 1), key=gains.__getitem__)
+    # The best single step comes first. The smallest of the best combinations follows if it is not enough.
+    needs_more = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
     chosen = [first] if gains[first] > 0 else []
-    if needs_both or not chosen:
-        chosen.append(steps[-1])
+    if needs_more or not chosen:
+        chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
     names = sorted(nodes.hostnames[at] for at in places)
     share = max(int(best[places].sum()), int(find_shares(nodes)[places].sum()))
@@ -119,12 +121,13 @@ def find_short_nodes(
 
 
 def _list_steps(context: VettingContext) -> list[_Remedy]:
-    """Return the steps that might help. If there are two, both together are the third."""
+    """Return the steps that might help, and then their combinations, the largest last."""
     view, rules = context.snapshot, SlotRules(context)
-    has_single, folders = False, Counter[str]()
+    has_single, has_unknown, folders = False, False, Counter[str]()
     for service in (to_service_view(each) for each in view.services() if each.spec.replicated is not None):
         if task := next(filter(is_live, view.tasks_of(service.id)), None):
             has_single |= service.replicas < 2 and not rules.allows(service, ONE_REPLICA)
+            has_unknown |= rules.waits_for_image(task, service)
             shared = (*rules.shared, *split_list(service.labels.get(rules.SHARED, "")))
             sources = [source for _, source, _ in find_local_volumes(task) if not is_below(source, shared)]
             # A folder frees a service only if it has all of its data.
@@ -134,7 +137,13 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
     least = max(2, COMMON * max(folders.values(), default=0))
     if common := sorted(folder for folder, services in folders.items() if services >= least):
         steps.append(_Remedy(shared=(max(common, key=lambda folder: (folder.count("/"), folders[folder])),)))
-    return [*steps, _Remedy(steps[0].allow, steps[1].shared)] if len(steps) > 1 else steps
+    if has_unknown:
+        steps.append(_Remedy(allow=(UNKNOWN_IMAGE,)))
+    return [
+        _Remedy(*(sum(values, ()) for values in zip(*some, strict=True)))
+        for size in range(1, len(steps) + 1)
+        for some in combinations(steps, size)
+    ]
 
 
 def _list_folders(source: str) -> set[str]:
@@ -160,10 +169,24 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
         words = pairs if form == "set" else [word for key, text in values.items() for word in (f"--{key}", text)]
         command = api.NotePart(f"swarmlab rebalance {form} {_join_words(words)}", is_command=True)
     risks = [f"moved tasks lose their data unless all nodes share {folder}" for folder in step.shared]
-    if any(takes_service_down(move, context.snapshot) for move in moves):
+    view, rules, safer = context.snapshot, SlotRules(context), []
+    moved = [
+        (move, task, owner)
+        for move in moves
+        if (task := view.task(move.task)) and (owner := view.service(move.service))
+    ]
+    if stopped := [(task, owner) for move, task, owner in moved if takes_service_down(move, view)]:
         risks.insert(0, "each service with one replica stops briefly when it moves")
-    effect = f" would bring {api.count_of(gain, 'task')}"
-    return command, f"{effect}, but {' and '.join(risks)}" if risks else effect
+        if form != "flags" and any(
+            not find_shared_writes(task.spec) and ORDER not in owner.spec.annotations.labels for task, owner in stopped
+        ):
+            safer.append(f"the label {rules.ALLOW}={ONE_REPLICA} moves a stateless service without downtime")
+    unread = (task.spec.container for _, task, owner in moved if rules.waits_for_image(task, to_service_view(owner)))
+    if images := sorted({each.image for each in unread if each is not None}):
+        risks.append("moved tasks lose the data of any volume that an unreadable image declares")
+        safer.append(f"in place of {UNKNOWN_IMAGE}, run docker pull on the manager for {format_names(images, 3)}")
+    effect = f" would bring {api.count_of(gain, 'task')}" + (f", but {' and '.join(risks)}" if risks else "")
+    return command, f"{effect} ({', and '.join(safer)})" if safer else effect
 
 
 def _join_words(words: Sequence[str]) -> str:

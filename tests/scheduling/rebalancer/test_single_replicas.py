@@ -99,7 +99,10 @@ def test_the_step_of_the_note_brings_what_it_says():
     assert not advise(cluster)
     reboot(cluster, "w3")
     step = "allow=one-replica"
-    assert advise(cluster) == f"w3 stays empty: 'swarmlab rebalance set {step}' would bring 3 tasks, but {STOPS}"
+    assert advise(cluster) == (
+        f"w3 stays empty: 'swarmlab rebalance set {step}' would bring 3 tasks, but {STOPS} "
+        "(the label swarmlab.rebalance.allow=one-replica moves a stateless service without downtime)"
+    )
     assert tuple(map(str, cluster.manager.explain_standstill())) == (
         f"w3 stays empty: --set rebalancer.{step} would bring 3 tasks, but {STOPS}",
     )
