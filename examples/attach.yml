@@ -4,11 +4,11 @@ version: "3.8"
 
 services:
   attach:
-    image: swarmlab
-    command: ["--auto"]
+    image: ${SWARMLAB_IMAGE:-swarmlab}
+    command: ["--auto", "--strategy", "rebalance"]
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
-      - state:/state
+      - state:/state  # Settings, pauses and halts are in the config swarmlab-state.
     deploy:
       placement:
         constraints: ["node.role == manager"]

@@ -151,6 +151,8 @@ class KubernetesPlane(ControlPlanePrograms, AdminClient):
             return found
 
         wait_until(lambda: not delete_all(), lambda: f"these come back: {delete_all()}")
+        for each in self.list("configmaps", fieldSelector="metadata.name=swarmlab-state"):
+            self.delete("configmaps", "swarmlab-state", each["metadata"]["namespace"])
         self.kubelets.release()
 
     def _remove_finalizers(self, resource: str, metadata: dict) -> None:

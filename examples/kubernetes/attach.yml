@@ -23,7 +23,7 @@ spec:
         - name: swarmlab
           image: swarmlab
           command: [swarmlab, attach, --kube, --state-dir=/state/swarmlab, --metrics=0.0.0.0]
-          args: [--strategy=spread]  # --auto also moves pods
+          args: [--auto, --strategy=rebalance]
           env:
             - {name: SWARMLAB_SOCKET, value: /state/swarmlab/control.sock}
           ports:
@@ -34,4 +34,4 @@ spec:
           volumeMounts:
             - {name: state, mountPath: /state}
       volumes:
-        - {name: state, emptyDir: {}}
+        - {name: state, emptyDir: {}}  # Settings, pauses and halts are in the ConfigMap swarmlab-state.

@@ -31,12 +31,13 @@ subjects:
   - {kind: ServiceAccount, name: swarmlab-reader, namespace: swarmlab}
   - {kind: ServiceAccount, name: swarmlab, namespace: swarmlab}
 ---
-# The Lease shows whether an instance acts, and which.
+# The Lease shows whether an instance acts, and which. The ConfigMap stores settings, pauses and halts.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: swarmlab-read-lease, namespace: kube-system}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [swarmlab], verbs: [get]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [swarmlab-state], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -77,7 +78,11 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: swarmlab
 subjects:
   - {kind: ServiceAccount, name: swarmlab, namespace: swarmlab}
 ---
-# The Lease is created here, since the right to create one cannot be limited to a name.
+# These two are created here, since the permission to create an object cannot be limited to a name.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: swarmlab-state, namespace: kube-system}
+---
 apiVersion: coordination.k8s.io/v1
 kind: Lease
 metadata: {name: swarmlab, namespace: kube-system}
@@ -87,6 +92,7 @@ kind: Role
 metadata: {name: swarmlab-write-lease, namespace: kube-system}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [swarmlab], verbs: [update]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [swarmlab-state], verbs: [update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

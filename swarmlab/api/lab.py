@@ -655,3 +655,5 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     advice: str = ""
     #: The same in parts. Managers before 0.8.0 send none.
     advice_note: RebalanceNote | None = None
+    #: Why an attached cluster does not store the settings and pauses; empty if it does.
+    storage_error: str = ""

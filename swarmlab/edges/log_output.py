@@ -41,6 +41,7 @@ _WARNINGS = frozenset(
         "node-short",
         *("rebalance-halted", "rebalance-refused", "move-failed", "allocation-failed", "proposal-failed"),
         *("certificate-failed", "certificate-expiring", "renewal-failed", "root-rotation-failed", "root-refused"),
+        *("state-not-stored", "state-file-ignored", "image-unreadable"),
         *("kubernetes-unreachable", "lease-failed", "right-missing", "write-failed", "gates-late", "pod-refused"),
         *("leader-lost", "wedged", "disk-failed", "state-lost", "hand-over-timed-out", "stop-timed-out"),
         *(

@@ -5,6 +5,7 @@ import os
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -19,14 +20,13 @@ from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.framework.metrics.registry import MetricsSnapshot
-from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.registry import PluginRegistry
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
 from swarmlab.scheduling.rebalancer.state import (
     add_failures,
-    configure_start,
     encode_failures,
     encode_state,
     restore_state,
@@ -40,12 +40,11 @@ from swarmlab.serving.http import MetricsServer
 from swarmlab.serving.lab_service import LabService, lab_handler
 from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
+from swarmlab.serving.shared_state import STATE_FILE, SharedState, StateObject
 
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
 #: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
 _FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
-#: File with the settings, budgets and plans of the rebalancer.
-_STATE_FILE = "rebalancer.json"
 
 #: Returns the log lines of tasks.
 LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage, None]]
@@ -57,10 +56,12 @@ class AttachmentConfig(SchedulingConfig, frozen=True, kw_only=True):
     strategy: str = ""
     #: The control socket.
     socket: Path
-    #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
+    #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command.
     state_dir: Path | None = None
-    #: The folder in which single commands keep only their failed moves and a halt, for the next process.
+    #: The folder in which single commands keep their failed moves and a halt, unless the cluster stores them.
     failures_dir: Path | None = None
+    #: Write settings, pauses and halts to the cluster. If not, they are only read from it.
+    writes_state: bool = True
     #: Move tasks without a request.
     auto: bool = False
     #: Plan as with `auto`, but only log the moves.
@@ -92,6 +93,7 @@ class AttachedCluster(StackedContext):
     # Available after entry.
     core: AttachedCore
     registry: PluginRegistry
+    shared: SharedState
     #: None without a metrics server.
     metrics: MetricsServer | None = None
     _group: asyncio.TaskGroup
@@ -143,6 +145,7 @@ class AttachedCluster(StackedContext):
         config, core = self.config, self.core
         lab_service = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
         lab_service.complete_status = self._complete_status
+        lab_service.rebalance_status = lambda: self.shared.complete_status(core.rebalance_status())
         lab_service.set_shadows(config.shadow)
         stack.callback(lab_service.close)
         if config.metrics is not None:
@@ -155,7 +158,7 @@ class AttachedCluster(StackedContext):
             )
             self.metrics = await stack.enter_async_context(server)
             lab_service.metrics, lab_service.page = self.metrics.url, self.metrics.page_url
-        control_plane = AttachedControlPlane(core, refusal, is_lasting=config.state_dir is not None)
+        control_plane = AttachedControlPlane(core, self.shared, refusal, is_lasting=config.state_dir is not None)
         services = user_services(control_plane, logs, lab_handler(control_plane, lab_service))
         await stack.enter_async_context(SocketServer(config.socket, services))
 
@@ -180,32 +183,40 @@ class AttachedCluster(StackedContext):
             await asyncio.sleep(_FINISH_POLL_SECONDS)
         self.event_log.record("attach", "moves-left", {"why": "they take too long; the next start ends them"})
 
-    def _restore_state(self, stack: AsyncExitStack) -> None:
-        """Load the state of the rebalancer, and save it after each change."""
-        store, config = self.core.store, self.config
+    async def _restore_state(self, stack: AsyncExitStack, stored: StateObject) -> None:
+        """Load the state of the rebalancer from the files and the cluster, and save it after each change."""
+        store, config, record = self.core.store, self.config, partial(self.event_log.record, "attach")
+        shared = SharedState(stored, self.core, config.state_dir, self.clock, record, writes=config.writes_state)
+        self.shared = shared
         #: {file: what it keeps of the state}
         files: dict[Path, Callable[[Snapshot], bytes]] = {}
         if config.state_dir is not None:
-            files[config.state_dir / _STATE_FILE] = encode_state
-            self._load(config.state_dir / _STATE_FILE, restore_state)
+            files[config.state_dir / STATE_FILE] = encode_state
+            self._load(config.state_dir / STATE_FILE, restore_state)
         if config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
             file = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json"
             # A service may have no home, or one that it cannot enter.
             if config.state_dir is None or os.access(file, os.W_OK):
-                files[file] = encode_failures
+                # A copy would bring a halt back after another machine has ended it.
+                files[file] = lambda view: b"" if shared.is_stored else encode_failures(view)
                 self._load(file, add_failures)
         saved = {file: file.read_bytes() if file.exists() else b"" for file in files}
 
-        def save(committed: Committed) -> None:
+        def save() -> None:
             for file, encode in files.items():
-                if (state := encode(committed.view)) != saved[file]:
+                if (state := encode(store.view)) != saved[file]:
                     file.parent.mkdir(0o700, parents=True, exist_ok=True)
                     replace_file(file, state)
                     saved[file] = state
 
-        stack.callback(store.watch(None, save).cancel)
+        stack.callback(store.watch(None, lambda _: save()).cancel)
         mode = TRIAL if self.config.trial else AUTO if self.config.auto else PLAN
-        store.commit(configure_start(store.view, {**self.config.settings, "mode": mode}))
+        await shared.start({**config.settings, "mode": mode})
+        if config.state_dir is not None:
+            shared.check_readable()
+        stack.callback(save)
+        stack.push_async_callback(shared.close)
+        self._run_until_exit(stack, shared.follow(save), "shared state")
 
     def _load(self, file: Path, restore: Callable[[Snapshot, bytes], api.Changes]) -> None:
         if file.exists() and (saved := file.read_bytes()):

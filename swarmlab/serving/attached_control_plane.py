@@ -10,12 +10,14 @@ from swarmlab.control_plane.node.decision_core import Request
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.rebalancer.state import load_state, release_pause, resume
 from swarmlab.serving.attached_core import AttachedCore
+from swarmlab.serving.shared_state import SharedState
 
 T = TypeVar("T")
 
 #: Kinds of objects that are not those of the cluster.
 _OWN_KINDS = (api.Resource, api.Extension)
-_NOT_KEPT = "nothing would keep this setting after the command; start 'swarmlab attach' first"
+_NOT_KEPT = "nothing would keep this setting after the command"
+_NO_STATE = "the cluster has no state of swarmlab; start 'swarmlab attach' first"
 
 
 class AttachedControlPlane:
@@ -23,10 +25,11 @@ class AttachedControlPlane:
 
     Args:
         refusal: The answer to all other changes.
-        is_lasting: The state is kept. If not, changes are refused, except the changes of a `resume`.
+        is_lasting: The process has a state file. If not, all changes but a `resume` need a state in the cluster.
     """
 
-    def __init__(self, core: AttachedCore, refusal: str, *, is_lasting: bool) -> None:
+    def __init__(self, core: AttachedCore, shared: SharedState, refusal: str, *, is_lasting: bool) -> None:
+        self._shared = shared
         self._refusal = refusal
         self._core = core
         self._is_lasting = is_lasting
@@ -45,11 +48,15 @@ class AttachedControlPlane:
         Raises:
             Precondition: They are about objects of the cluster, or would be lost at the end of the command.
         """
+        await self._shared.synchronize()
         outcomes: list[tuple[T | None, Exception | None]] = []
         self._core.mutate(partial(self._check, request), lambda *outcome: outcomes.append(outcome))
         [(answer, error)] = outcomes  # The store commits at once.
         if error is not None:
             raise error
+        await self._shared.synchronize()
+        if not self._is_lasting and self._shared.exists and not self._shared.is_stored:
+            raise api.Precondition(f"the change is not stored: {self._shared.error}")
         return answer  # type: ignore[return-value]  # None is the result of a request without one
 
     def _check(
@@ -63,9 +70,9 @@ class AttachedControlPlane:
         state = load_state(view)
         if (
             changes
-            and not self._is_lasting
+            and not (self._is_lasting or self._shared.exists)
             and not ((state.failures or state.blocking_reason) and changes == resume(view)[0])
             and not any(changes == release_pause(view, holder)[0] for holder in state.pauses.held)
         ):
-            raise api.Precondition(_NOT_KEPT)
+            raise api.Precondition(f"{_NOT_KEPT}: {self._shared.error or _NO_STATE}")
         return changes, answer

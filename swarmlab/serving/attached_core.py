@@ -71,10 +71,15 @@ class AttachedCore(DecisionCore):
         """Whether anything of a move is left to do."""
         return not self._mover.is_idle
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a move, or the plan that monitors it, is under way."""
+        return self.is_moving or self._rebalancer.term.executor.is_busy
+
     def rebalance_status(self) -> api.RebalanceStatus:
         """Return the status. The mover also works outside of plans: it repairs, and brings replicas back."""
         status = super().rebalance_status()
-        return replace(status, moving=status.moving or self.is_moving)
+        return replace(status, moving=self.is_busy)
 
     def rebalance_plan(self, order: api.RebalanceOrder) -> api.RebalancePlan:
         """Return the moves, as a manager does. Their check index follows from them, so it holds in another process."""

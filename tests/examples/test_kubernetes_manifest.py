@@ -48,11 +48,11 @@ def rights_of(plane, account, namespace):
 
 def test_each_account_has_its_rights_and_no_others(kubernetes):
     kubernetes.apply_manifest()
-    lease = {"get leases swarmlab"}
+    state = {"get leases swarmlab", "get configmaps swarmlab-state"}
     for account, everywhere, in_system in (
-        ("swarmlab-reader", READING, lease),
-        ("swarmlab", READING | WRITING, lease | {"update leases swarmlab"}),
-        ("swarmlab-watchdog", {"list pods", "get pods", "patch pods", "get pods/status", "patch pods/status"}, lease),
+        ("swarmlab-reader", READING, state),
+        ("swarmlab", READING | WRITING, state | {"update leases swarmlab", "update configmaps swarmlab-state"}),
+        ("swarmlab-watchdog", {"list pods", "get pods", "patch pods", "get pods/status", "patch pods/status"}, state),
     ):
         assert rights_of(kubernetes, account, "default") == everywhere
         assert rights_of(kubernetes, account, "kube-system") == everywhere | in_system

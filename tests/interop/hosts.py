@@ -1,13 +1,15 @@
 """Hosts on one machine, some with a Docker Engine. Needs root, iproute2 and docker.io."""
 
 import atexit
+import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
-from functools import cache
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
 from pathlib import Path
 
 from swarmlab.studies.bench.engine_hosts import EngineHost, EngineHosts, missing_for_engines
@@ -17,6 +19,7 @@ from swarmlab.studies.bench.ports import hosts
 Host, Hosts, missing = EngineHost, EngineHosts, missing_for_engines
 end, tool, run, missing_tools = hosts.end_process, hosts.find_tool, hosts.run_tool, hosts.missing_tools
 SWARMLAB = str(Path(sys.executable).with_name("swarmlab"))
+REGISTRY = "127.0.0.1:5000"
 #: Timeout for steps that take up to ten seconds, on a busy machine.
 PATIENCE_SECONDS = 100.0
 
@@ -43,6 +46,23 @@ def unpack_package(name: str, folder: Path) -> Path:
     subprocess.run([tool("apt-get"), "-qq", "-o", "APT::Sandbox::User=root", "download", name], cwd=folder, check=True)
     subprocess.run([tool("dpkg"), "-x", *folder.glob("*.deb"), folder], check=True)
     return folder
+
+
+@contextmanager
+def loopback_registry(*machines: Host) -> Iterator[None]:
+    """Serve the same images at `REGISTRY` on each of these hosts. They are kept for the next call."""
+    folder = machines[0].home / "registry"
+    if not folder.exists():
+        unpack_package("docker-registry", folder)
+    storage, config = {"filesystem": {"rootdirectory": str(folder / "images")}}, folder / "config.yml"
+    config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": REGISTRY}}))
+    with ExitStack() as stack:
+        for host in machines:
+            process = host.start(str(folder / "usr/bin/docker-registry"), "serve", str(config), log="registry.log")
+            stack.callback(host.processes.remove, process)
+            stack.callback(end, process)
+            until(partial(host.run, tool("busybox"), "wget", "-Y", "off", "-qO-", f"http://{REGISTRY}/v2/"))
+        yield
 
 
 def unpack_engine(suite: str, folder: Path) -> Sequence[Path]:

@@ -137,7 +137,7 @@ def move(stage: KubeletStage) -> None:
     (stage.folder / "state").mkdir()
     environment = {each["name"]: here(each["value"]) for each in container["env"]}
     environment |= stage.service_variables | {"HOME": str(stage.folder)}
-    words = [sys.executable, "-m", *map(here, container["command"] + container["args"]), "--auto"]
+    words = [sys.executable, "-m", *map(here, container["command"] + container["args"])]
 
     def show(*command: str) -> str:
         done = subprocess.run([*words[:3], *command], env=environment, capture_output=True, text=True, check=True)

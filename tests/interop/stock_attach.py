@@ -145,6 +145,8 @@ def stack_moves_the_surplus(stage: Stage) -> None:
         until(lambda: "5 of 5 moves made" in rebalance_status(), what="the plan ends")
     steps.shown("swarmlab rebalance status", rebalance_status())
     swarm.docker("stack", "rm", "swarmlab")
+    until(lambda: not swarm.docker("ps", "--quiet", "--filter", "name=swarmlab_attach"), what="the service has ended")
+    swarm.docker("config", "rm", "swarmlab-state")
     swarm.docker("node", "update", "--availability", "drain", "manager")
 
 

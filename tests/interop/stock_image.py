@@ -25,7 +25,7 @@ USERS = "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n"
 BUILD_SECONDS = 1200.0
 
 
-def build_image(host: Host, name: str = "swarmlab") -> None:
+def build_image(host: Host, name: str = "swarmlab", *build_arguments: str) -> None:
     """Build the image of the present sources in the Engine of the host."""
     with tempfile.TemporaryDirectory(prefix="swarmlab-image-") as folder:
         archive, context = Path(folder, "base.tar"), Path(folder, "context")
@@ -44,7 +44,7 @@ def build_image(host: Host, name: str = "swarmlab") -> None:
                 shutil.copy(REPOSITORY / file, context / file)
         download = (sys.executable, "-m", "pip", "download", "-qq", "--dest", str(context / "wheels"))
         subprocess.run([*download, str(REPOSITORY), "setuptools>=77"], check=True, timeout=BUILD_SECONDS)
-        arguments = (f"BASE={BASE}", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/source/wheels")
+        arguments = (f"BASE={BASE}", "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/source/wheels", *build_arguments)
         flags = (word for argument in arguments for word in ("--build-arg", argument))
         dockerfile = str(context / "examples" / "Dockerfile")
         host.docker(

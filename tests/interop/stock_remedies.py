@@ -17,7 +17,7 @@ import re
 import shlex
 from collections.abc import Callable
 
-from interop.hosts import end, unpack_package, until
+from interop.hosts import REGISTRY, loopback_registry, until
 from interop.stock_stage import Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
@@ -154,24 +154,22 @@ def ways_out_of_plans_work(stage: Stage) -> None:
 
 
 def a_pulled_image_lets_its_service_move(stage: Stage) -> None:
-    swarm, manager, image = stage.swarm, stage.swarm.manager, "127.0.0.1:5000/web:1"
+    swarm, manager, image = stage.swarm, stage.swarm.manager, f"{REGISTRY}/web:1"
     stage.steps.step("an image that the manager lacks, and a registry on the manager's loopback")
-    folder = unpack_package("docker-registry", manager.home / "registry")
-    storage = {"filesystem": {"rootdirectory": str(folder / "images")}}
-    config = folder / "config.yml"
-    config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": image.partition("/")[0]}}))
-    registry = manager.start(str(folder / "usr/bin/docker-registry"), "serve", str(config), log="registry.log")
     for name in (*swarm.managers, *swarm.workers):
         stage.hosts[name].docker("tag", IMAGE, image)
-    until(lambda: manager.docker("push", image), what="the registry has the image")
-    manager.docker("rmi", image)
     stage.create("web", 4, image=image)
+    with loopback_registry(manager):
+        manager.docker("push", image)
+        manager.docker("rmi", image)
+        stage.wait_plan(stage.swarmlab, 1)
+    stage.steps.step("the same while the registry is unreachable")
     stage.says(stage.settled_plan(), "its image cannot be read")
-    type_remedy(stage, stage.swarmlab("doctor", check=False), "docker pull", image)
+    findings = stage.swarmlab("doctor", check=False)
+    with loopback_registry(manager):
+        type_remedy(stage, findings, "docker pull", image)
     stage.wait_plan(stage.swarmlab, 1)
     swarm.docker("service", "rm", "web")
-    end(registry)
-    manager.processes.remove(registry)
 
 
 def a_larger_subnet_has_room(stage: Stage) -> None:

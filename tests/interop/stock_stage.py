@@ -13,6 +13,7 @@ from interop.steps import Steps
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
 from swarmlab.attached.swarm.spec_edits import find_label, has_remains
+from swarmlab.attached.swarm.state_config import NAME as STATE_CONFIG
 
 #: The new task of a move needs this long, so that something can happen meanwhile.
 SLOW = ("--health-cmd", "true", "--health-interval", "4s")
@@ -186,6 +187,7 @@ class Stage(NamedTuple):
         """Remove what a failed chapter has left, so that the next ones do not fail because of it."""
         for service in self.swarm.docker("service", "ls", "--quiet").split():
             self.swarm.docker("service", "rm", service)
+        self.swarm.docker("config", "rm", STATE_CONFIG, check=False)
         for worker in self.swarm.workers:
             self.swarm.docker("node", "update", "--availability", "active", worker)
 
@@ -230,12 +232,13 @@ class Attached:
 
 @contextlib.contextmanager
 def attached(host: Host, name: str, *flags: str) -> Iterator[Attached]:
-    """Run `swarmlab attach FLAGS` on a manager."""
+    """Run `swarmlab attach FLAGS` on a manager. Afterwards, only the next process with this name has its state."""
     process = Attached(host, name, *flags)
     try:
         yield process
     finally:
         process.stop()
+        host.docker("config", "rm", STATE_CONFIG, check=False)
 
 
 @contextlib.contextmanager

@@ -23,6 +23,7 @@ from swarmlab.attached.kubernetes.messages import (
 )
 from swarmlab.attached.kubernetes.pod_mover import PodMover
 from swarmlab.attached.kubernetes.rights import WRITING, find_missing_rights, to_reading_rights
+from swarmlab.attached.kubernetes.state_config_map import StateConfigMap
 from swarmlab.edges.kubernetes import (
     KubernetesClient,
     KubernetesError,
@@ -65,7 +66,7 @@ class KubernetesConfig(AttachmentConfig, frozen=True, kw_only=True):
     acts: bool = True
     #: Longest wait of a pod at the gate, unless a gang, a queue or a quota holds it back.
     deadline: api.Duration = api.Duration(30 * api.SECOND)
-    #: Namespace of the Lease. All instances for one cluster need the same.
+    #: Namespace of the Lease and of the stored state. All instances for one cluster need the same.
     lease_namespace: str = "kube-system"
     #: Leave the pods alone that an earlier instance has kept waiting: this one lacks its queue and its quotas.
     keeps_holds: bool = False
@@ -191,8 +192,8 @@ class AttachedKubernetes(AttachedCluster):
             self._changed.clear()
         changes = self._watches.pop_changes()
         self.core.load(changes)
-        self._restore_state(stack)
-        if self._is_single_command and note is not None:
+        await self._restore_state(stack, StateConfigMap(self._client, self.config.lease_namespace))
+        if self._is_single_command and note is not None and not self.shared.exists:
             # A single command shows what the Lease says, since another machine may have begun or ended a halt.
             self.core.store.commit(state_changes(self.core.view, lambda old: _with_note(replace(old, halted=""), note)))
         self.core.begin(changes)
@@ -312,7 +313,7 @@ class AttachedKubernetes(AttachedCluster):
         return _to_note(load_state(self.core.view))
 
     def _take_over(self) -> None:
-        """Keep the halt or pause of the last holder of the Lease."""
+        """Keep the halt or pause of the last holder of the Lease, which may have had no access to the ConfigMap."""
         note, self._lease.inherited_note = self._lease.inherited_note, ""
         if note:
             self.core.store.commit(state_changes(self.core.view, lambda state: _with_note(state, note)))

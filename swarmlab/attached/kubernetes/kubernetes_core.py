@@ -159,7 +159,7 @@ class KubernetesCore(AttachedCore):
     @property
     def has_open_moves(self) -> bool:
         """Whether this process has moves to end or to monitor, so that no plan can begin."""
-        return self.is_acting and (self.is_moving or self._rebalancer.term.executor.is_busy)
+        return self.is_acting and self.is_busy
 
     @property
     def strategy(self) -> Strategy:

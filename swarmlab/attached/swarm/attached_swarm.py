@@ -18,10 +18,12 @@ from swarmlab.attached.swarm.mover_messages import (
     WriteService,
 )
 from swarmlab.attached.swarm.node_marks import MarkNode, UnmarkNode
+from swarmlab.attached.swarm.state_config import StateConfig
 from swarmlab.attached.swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
 from swarmlab.attached.swarm.swarm_core import SwarmCore
 from swarmlab.attached.swarm.swarm_logs import read_logs
 from swarmlab.attached.swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
+from swarmlab.edges.docker.image_reader import ImageReader
 from swarmlab.edges.loop_driver import new_seed
 from swarmlab.framework.component import Event, effect_handler
 from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
@@ -38,8 +40,6 @@ _PERIODS: Mapping[type[api.StoreObject], float] = {
 }
 #: The same for tasks while some start or stop; and the pause as a multiple of the time that a reading takes.
 _CHANGING_SECONDS, _PAUSE_SHARE = 0.5, 20
-#: Seconds between two readings of an image. The manager may have pulled it, or another one under its tag.
-_IMAGE_SECONDS = 15.0
 #: Pause after an error.
 _RETRY_SECONDS = 2.0
 _DOCKERS = (
@@ -55,6 +55,8 @@ class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
     docker: str = ""
     #: How long automatic moves leave a service alone after a deployment: `docker service rollback` then still works.
     rollback_time: api.Duration = api.HOUR
+    #: Look up the images that the manager lacks.
+    reads_registries: bool = True
 
 
 class AttachedSwarm(AttachedCluster):
@@ -78,6 +80,7 @@ class AttachedSwarm(AttachedCluster):
     swarmkit: SwarmKitSocket | None = None
     _connection: SwarmConnection
     _mirror: SwarmMirror
+    _images: ImageReader
 
     def __init__(self, config: SwarmConfig, connection: SwarmConnection | None = None) -> None:
         super().__init__(config)
@@ -91,8 +94,8 @@ class AttachedSwarm(AttachedCluster):
         self._is_watching = False
         #: Held from a request to the use of its answer, so that no older answer follows a newer one.
         self._reading = asyncio.Lock()
-        #: {image: (its facts, when they were read)}
-        self._images: dict[str, tuple[api.ImageFacts | None, float]] = {}
+        #: {image: why it cannot be read}
+        self.image_errors: Mapping[str, str] = {}
 
     @property
     def description(self) -> str:
@@ -126,8 +129,12 @@ class AttachedSwarm(AttachedCluster):
             return read_logs(connection.engine, core.view, selector, options)
 
         self._mirror = SwarmMirror(core.store, config.rollback_time, can_remove=self.swarmkit is not None)
+        self._images = ImageReader(connection.engine)
         await self._read(PATHS)
-        self._restore_state(stack)
+        if config.reads_registries:
+            await self._read_registries()
+            self._run_until_exit(stack, self._follow_registries(), "registries")
+        await self._restore_state(stack, StateConfig(connection.engine))
         core.become_leader()
         core.report(self._mirror.remains)
         await self._serve(stack, host, logs, _DOCKERS, "swarm")
@@ -162,7 +169,8 @@ class AttachedSwarm(AttachedCluster):
             self._mirror.apply(await self._add_causes(await self._connection.read(kinds)), self.clock())
             self.core.report(self._mirror.remains)
         if api.Service in kinds:
-            await self._read_images()
+            await self._images.read_engine(self._mirror.images)
+            self._apply_images()
 
     async def _add_causes(self, lists: Lists) -> Lists:
         """Return the lists, with those of `_read_causes` if a task has stopped."""
@@ -172,16 +180,24 @@ class AttachedSwarm(AttachedCluster):
         """Read what may explain a stop that was just seen: a lost node, or a deployment during a move."""
         return await self._connection.read((api.Node, api.Service) if self.core.is_moving else (api.Node,))
 
-    async def _read_images(self) -> None:
-        """Read the images that are new, or were read some time ago."""
-        now, known = asyncio.get_running_loop().time(), self._images
-        self._images = {
-            name: known[name]
-            if name in known and now < known[name][1] + _IMAGE_SECONDS
-            else (await self._connection.read_image(name), now)
-            for name in sorted(self._mirror.images)
-        }
-        self._mirror.set_images({name: facts for name, (facts, _) in self._images.items() if facts}, self.clock())
+    async def _read_registries(self) -> None:
+        await self._images.read_registries(self.core.view.nodes())
+        self._apply_images()
+
+    async def _follow_registries(self) -> None:
+        """Look up new images. A slow registry must not delay the readings of the swarm."""
+        while True:
+            await asyncio.sleep(_RETRY_SECONDS)
+            with suppress(api.ExecutorError):  # One of the Engine, which `_follow` reports.
+                await self._read_registries()
+
+    def _apply_images(self) -> None:
+        facts, before, self.image_errors = self._images.facts, self.image_errors, self._images.errors
+        self._mirror.set_images(facts, self.clock())
+        for image, error in sorted(self.image_errors.items() - before.items()):
+            self.event_log.record("attach", "image-unreadable", {"image": image, "error": error})
+        if before.keys() & facts.keys():
+            self.core.plan_again()
 
     async def _follow(self) -> None:
         """Read each kind again after its period, or at once after an event."""

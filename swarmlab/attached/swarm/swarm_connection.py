@@ -20,11 +20,10 @@ from swarmlab.attached.swarm.node_marks import (
 )
 from swarmlab.attached.swarm.spec_edits import Json
 from swarmlab.edges.docker import Engine, EngineAbsentError, EngineApiError, check_engine
-from swarmlab.formats.docker_json.tasks import image_facts_from_json
 from swarmlab.formats.docker_json.versions import format_version, parse_version
 
 #: Beginning of the error of a write after another one.
-_OVERTAKEN = "update out of sequence"
+OVERTAKEN = "update out of sequence"
 #: Version of Docker's API.
 _MIN_VERSION = (1, 30)
 _FORBIDDEN, _NOT_FOUND, _NO_MANAGER = 403, 404, 503
@@ -90,7 +89,7 @@ class SwarmConnection:
         except EngineApiError as error:
             if error.status == _FORBIDDEN:
                 return ServiceWritten(service, f"{error}{_WRITES}")
-            return ServiceWritten(service, str(error), overtaken=_OVERTAKEN in str(error))
+            return ServiceWritten(service, str(error), overtaken=OVERTAKEN in str(error))
         except api.ExecutorError as error:
             return ServiceWritten(service, str(error))
         return ServiceWritten(service)
@@ -116,20 +115,13 @@ class SwarmConnection:
                     version = {"version": str(found["Version"]["Index"])}
                     await self.engine.request("POST", f"{path}/update", version, msgspec.json.encode(spec))
             except EngineApiError as error:
-                if _OVERTAKEN in str(error):
+                if OVERTAKEN in str(error):
                     continue
                 remedy = _WRITES if error.status == _FORBIDDEN else ""
                 return None, "" if error.status == _NOT_FOUND else f"{error}{remedy}"
             except api.ExecutorError as error:
                 return None, str(error)
             return spec, ""
-
-    async def read_image(self, name: str) -> api.ImageFacts | None:
-        """Return the facts of an image; None if the manager does not have it, or a proxy withholds it."""
-        try:
-            return image_facts_from_json(await self.engine.get_json(f"/images/{quote(name, safe='/:@')}/json"))
-        except EngineApiError:
-            return None
 
     async def events(self) -> AsyncGenerator[type[api.StoreObject], None]:
         """Yield the kind of each object that changes. Docker has no events for tasks."""

@@ -6,6 +6,7 @@ from swarmlab.attached.swarm.mover import SwarmMover
 from swarmlab.control_plane.node import Ports
 from swarmlab.framework.component import Effect, EffectHandler, Event
 from swarmlab.plugin import Host
+from swarmlab.scheduling.moves import REBALANCER, PlanOutdated
 from swarmlab.serving.attached_core import AttachedCore
 
 
@@ -32,6 +33,10 @@ class SwarmCore(AttachedCore):
         can_remove: bool,
     ) -> None:
         super().__init__(seed, host, ports, handlers, SwarmMover(can_remove=can_remove), places=False)
+
+    def plan_again(self) -> None:
+        """Request an automatic plan."""
+        self._post(REBALANCER, PlanOutdated())
 
     def report(self, event: Event) -> None:
         """Send an answer of Docker to the mover."""

@@ -20,8 +20,8 @@ _WRITING_FLAGS = ("--auto", "--queue", "--deadline")
 def attach_arguments(parser: Parser) -> None:
     """A Docker Swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab
     explains, measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself
-    after a node has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image the manager
-    does not have stay. A move starts the new task first, unless the task can write to a mount and its updates stop
+    after a node has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image cannot
+    be read stay. A move starts the new task first, unless the task can write to a mount and its updates stop
     first, or the service has the label swarmlab.rebalance.order=stop-first.
 
     With --kube, the strategy also places pods, but only those that opt in. For a pod with the scheduling gate
@@ -70,12 +70,12 @@ def attach_arguments(parser: Parser) -> None:
     parser.value(
         "--lease-namespace",
         "NAME",
-        "with --kube: namespace of the Lease, the same for all instances (default kube-system)",
+        "with --kube: namespace of the Lease and the stored state, the same for all instances (default kube-system)",
     )
     parser.value(
         "--state-dir",
         "DIR",
-        "store the settings, budgets and plans of the rebalancer here (default: /var/lib/swarmlab/attached for root, "
+        "store budgets, plans and a copy of the settings here (default: /var/lib/swarmlab/attached for root, "
         "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state; with --kube, kubernetes/SERVER beside it)",
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")

@@ -36,6 +36,8 @@ async def attach(options: argparse.Namespace) -> int:
     begin_log(options)
     stop = stop_event()
     async with (_swarm if options.kube is None else _kubernetes)(options, shared) as cluster:
+        if cluster.shared.error is not None:
+            _say(f"warning: settings are stored only in {cluster.config.state_dir}: {cluster.shared.error}")
         if cluster.registry.moving_plugins:
             _say(f"moves are proposed by {', then '.join(cluster.registry.proposer_names)}")
         if cluster.metrics is not None:
@@ -63,7 +65,7 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
         status = swarm.core.rebalance_status()
         _say(_describe_moves("task", status, options))
         if count := len(status.unknown_images):
-            images = "the manager does not have their images; 'swarmlab doctor' names them"
+            images = "their images cannot be read from the manager or a registry; 'swarmlab doctor' names them"
             _say(f"{count_text(count, 'service')} will not move: {images}")
         if status.advice:
             _say(status.advice)
@@ -83,7 +85,7 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
             stack.push_async_callback(client.close)
             state_dir = state_directory(options.state_dir or str(server_directory(client.server)))
             own = {"state_dir": state_dir, "context": options.kube, "acts": not options.read_only}
-            own["default_spread"] = not options.no_default_spread
+            own |= {"default_spread": not options.no_default_spread, "writes_state": not options.read_only}
             config = call_with_flags(KubernetesConfig, options, **own, **shared)
             cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
         _say(f"attached to {cluster.description}, socket {config.socket}")

@@ -10,10 +10,15 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab import api
+from swarmlab.api.images import without_digest
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import Unreachable
+from swarmlab.cli.output.formats import print_line
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.formats.notation.key_values import labels
+
+#: Commands whose output depends on the volumes of images.
+_PLANNING = ("rebalance plan", "rebalance apply", "rebalance status", "doctor", "top", "record")
 
 
 @asynccontextmanager
@@ -40,18 +45,28 @@ async def attached_socket(options: argparse.Namespace, nothing: str) -> AsyncIte
     except api.SwarmlabError as error:
         raise Unreachable(f"{nothing}. A Docker Swarm was looked for, too: {error}") from error
     with temporary_socket() as socket:
-        config = SwarmConfig(socket=socket, failures_dir=runtime_directory(), **plugin_fields(options))
+        config = SwarmConfig(
+            socket=socket,
+            failures_dir=runtime_directory(),
+            reads_registries=options.words in _PLANNING,
+            **plugin_fields(options),
+        )
         async with AttachedSwarm(config, connection) as swarm:
-            print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
+            host = swarm.shared.attached_host
+            where = f"'swarmlab attach' runs on {host}" if host else "no cluster of swarmlab runs here"
+            print_line(f"This is {swarm.description}; {where}.", error=True)
+            for image, why in sorted(swarm.image_errors.items()):
+                print_line(f"Warning: the manager lacks the image {without_digest(image)}, and {why}", error=True)
             if swarm.core.is_moving:
                 print(
                     "Another process has begun a move there; if it was killed, this one ends the move.", file=sys.stderr
                 )
             if options.words == "rebalance apply":
                 wait_for_moves(options)
+                swarm.shared.check_readable()
             was_halted = load_state(swarm.core.view).halted
             yield config.socket
-        if not was_halted and (halted := load_state(swarm.core.view).halted):
+        if not was_halted and options.words != "rebalance pause" and (halted := load_state(swarm.core.view).halted):
             raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume' ends that")
 
 

@@ -20,6 +20,7 @@ from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.errors import CommandError
 
 _POLL_SECONDS = 0.2
+_WRITING = ("rebalance apply", "rebalance pause", "rebalance resume", "rebalance set")
 
 
 @asynccontextmanager
@@ -27,7 +28,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
     """Yield the control socket of the cluster that --kube names, as long as the command runs.
 
     That is `usual` if the process there is attached to the same API server. Otherwise the command attaches itself, and
-    only `rebalance apply` writes to the cluster, and `rebalance resume` if the Lease carries a halt or a pause.
+    only `rebalance apply` takes the Lease, and `rebalance resume` if it carries a halt or a pause.
     `options.namespace` becomes that of the context.
 
     Raises:
@@ -56,12 +57,17 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts, keeps_holds=True
                 )
                 resumes = options.words == "rebalance resume" and bool(await read_lease_note(client, config))
-                config = replace(config, acts=acts or resumes, **plugin_fields(options))
+                config = replace(
+                    config, acts=acts or resumes, writes_state=options.words in _WRITING, **plugin_fields(options)
+                )
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 moving = cluster.core if acts else None
-                if resumes and not cluster.core.is_acting:
+                if acts:
+                    cluster.shared.check_readable()
+                if resumes and not cluster.core.is_acting and not cluster.shared.attached_host:
                     raise api.Precondition(f"this process cannot resume the rebalancer: {cluster.core.why_not_acting}")
-                print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
+                where = f"runs on {host}" if (host := cluster.shared.attached_host) else "does not run here for it"
+                print_line(f"This is {cluster.description}; 'swarmlab attach' {where}.", error=True)
                 for name, why in cluster.status.unreadable.items():
                     print_line(f"Warning: the {name} cannot be read, and is skipped: {why}", error=True)
         was_halted = moving is not None and moving.rebalance_status().halted

@@ -39,6 +39,7 @@ _SEARCH_PERIOD = 0.3
 _PERIOD = 0.1
 _MODES = {"auto": "moves start automatically", "trial": "automatic moves are only logged"}
 _ENDED = ("moved", "failed", "left")
+_NOT_SHARED = "settings and pauses are not synchronized with the cluster"
 
 
 async def plan(options: argparse.Namespace) -> None:
@@ -235,10 +236,16 @@ async def pause(options: argparse.Namespace) -> None:
     ending = with_kube_flag(f"'swarmlab rebalance resume{flag}' ends the pause", options.kube)
     async with connect(options) as client:
         await (client.rebalance_pause(reason) if holder is None else _as_holder(client.hold_pause(holder, reason)))
+        _warn_if_not_shared(await client.rebalance_status())
         if options.wait and (halted := (await _wait_until_idle(client, options, ending)).halted):
             effect = ", and 'resume' ends that, too" if holder is None else ""
             print_line(f"Warning: the rebalancer is also halted{effect}: {halted}", error=True)
     print_line(f"Rebalancer paused; {ending}.")
+
+
+def _warn_if_not_shared(found: api.RebalanceStatus) -> None:
+    if found.storage_error:
+        print_line(f"Warning: {_NOT_SHARED}: {found.storage_error}", error=True)
 
 
 async def _as_holder(call: Awaitable[None]) -> None:
@@ -261,10 +268,12 @@ async def _wait_until_idle(client: Client, options: argparse.Namespace, ending: 
     with closing(ProgressLine(quiet=False)) as progress:
         while is_paused(found := await client.rebalance_status()) and found.moving:
             what = f"plan {found.under_way}" if found.under_way else "the clean-up after a move"
+            if options.attaches_itself and not found.under_way:
+                what += ", or the confirmation by 'swarmlab attach',"
             if time.monotonic() >= deadline:
                 waited = api.format_duration(options.timeout)
                 raise CommandError(f"not done after {waited}: {what} is under way; {ending}", Exit.TIMED_OUT)
-            progress.update(f"paused; waiting for the end of {what}")
+            progress.update(f"paused; waiting for the end of {what.rstrip(',')}")
             await asyncio.sleep(_PERIOD)
     if not is_paused(found):
         raise CommandError("--wait: the rebalancer was resumed meanwhile, so moves may be under way")
@@ -308,6 +317,7 @@ async def set(options: argparse.Namespace) -> None:  # noqa: A001 - the word of 
     async with connect(options) as client:
         await client.rebalance_configure(given)
         found = await client.rebalance_status()
+    _warn_if_not_shared(found)
     for key in given:
         print(f"{key}={found.settings.get(key, given[key])}")
 
@@ -591,6 +601,8 @@ def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) 
     if found.turns_end is not None:
         until = format_instant(found.turns_end)[:19]
         rows["waiting"] = f"single replicas until {until}Z, since nodes go and return in turn"
+    if found.storage_error:
+        rows["warning"] = f"{_NOT_SHARED}: {found.storage_error}"
     if found.advice:
         rows["note"] = found.advice
     idle = "no plan yet, the next one starts soon" if found.pending else "no plan"

@@ -28,6 +28,7 @@ class PastMoves:
         for move in self._term.state.made:
             if not move.is_superseded and has_new_spec(move, self._term.view):
                 self._term.save(partial(RebalancerState.with_new_spec, service=move.service))
+        self._note_missed_turn(now)
         yield from self._check_lost_replicas(now)
 
     def on_change(self, change: api.Change, now: api.Instant) -> None:
@@ -66,6 +67,15 @@ class PastMoves:
         is_there = api.hosts_tasks(node)
         if is_there != api.hosts_tasks(old) and old.description is not None and _may_move_single_replicas(term):
             term.save(partial(RebalancerState.with_turn, node=node.id, now=now, returns=is_there))
+
+    def _note_missed_turn(self, now: api.Instant) -> None:
+        """Store that a node has gone since the last return. The previous rebalancer may have gone with it."""
+        state = self._term.state
+        for node in self._term.view.nodes() if state.returned and self._term.is_automatic else ():
+            at = min(now, node.meta.updated_at or now)
+            is_new = at > max(state.returned_at, state.turns_end - state.settings.cooldown)
+            if is_new and node.status.state == api.NodeState.DOWN:
+                self._term.save(partial(RebalancerState.with_turn, node=node.id, now=at, returns=False))
 
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
         """Drop the effect of earlier moves to and from a node that has lost its tasks: their slots may move again."""

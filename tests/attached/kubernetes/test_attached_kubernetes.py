@@ -1,9 +1,10 @@
 """The process beside a real control plane. Slower failures are in tests/interop/kubernetes_failures.py."""
 
 import asyncio
+import subprocess
 
 import pytest
-from command_line import run_command
+from command_line import SWARMLAB, run_command
 from kubernetes_plane import deployment, node, pod
 from waiting import until
 
@@ -51,6 +52,36 @@ async def test_one_of_two_instances_places_in_both_ways_and_the_other_takes_over
         second.core.store.commit(resume(second.core.view)[0])
     async with attached(tmp_path, "third") as third:
         assert (third.status.is_acting, load_state(third.core.view).paused) == (True, "")
+
+
+async def test_a_new_pod_has_what_commands_on_another_machine_have_set(kubernetes, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+
+    async def rebalance(verb, *words):
+        command = (*SWARMLAB, "rebalance", verb, *words, "--kube")
+        done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    async with attached(tmp_path, "first", auto=True, state_dir=tmp_path / "first") as first:
+        await rebalance("set", "allow=one-replica")
+        await rebalance("pause", "--holder", "ci", "--wait")
+        assert first.core.rebalance_status().holders == ("ci",)
+    async with attached(tmp_path, "second", auto=True, state_dir=tmp_path / "second") as second:
+        status = second.core.rebalance_status()
+        assert (status.settings["allow"], status.holders) == ("one-replica", ("ci",))
+        assert "auto" in await rebalance("status")
+        await rebalance("resume")
+        await until(lambda: not load_state(second.core.view).paused)
+
+
+async def test_with_earlier_rbac_rules_it_warns_and_the_lease_keeps_a_pause(kubernetes, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECONFIG", str(kubernetes.user(READ, LEASE)))
+    for name, wanted in (("first", ""), ("second", "release day")):
+        async with attached(tmp_path, name, state_dir=tmp_path / name) as cluster:
+            assert (cluster.status.is_acting, load_state(cluster.core.view).paused) == (True, wanted)
+            assert "no RBAC permission to get the ConfigMap" in logged(cluster, "state-not-stored")[0].fields
+            cluster.core.store.commit(pause(cluster.core.view, "release day")[0])
 
 
 async def test_the_lease_carries_all_holders_beside_a_halt(kubernetes, tmp_path, monkeypatch):

@@ -21,6 +21,7 @@ MANAGER: Answers = {
     "/services": (200, []),
     "/tasks": (200, []),
     "/networks": (200, []),
+    "/configs": (200, []),
     "/swarm": (200, {"ID": "s1", "Spec": {"Name": "default"}}),
 }
 
@@ -67,6 +68,14 @@ async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]
                     return 200, swarm.read_on(filters["node"][0])[1]
                 wanted = filters.get("service")
                 return 200, swarm.tasks_of(wanted[0]) if wanted else [*swarm.tasks.values()]
+            case "configs", []:
+                return 200, [*swarm.configs.values()]
+            case "configs", _:
+                spec, version = await request.json(), int(request.query.get("version", 0))
+                name = spec["Name"]
+                if version != (swarm.configs[name]["Version"]["Index"] if name in swarm.configs else 0):
+                    return (500, {"message": "update out of sequence"}) if version else (409, {"message": "exists"})
+                swarm.configs[name] = {"ID": name, "Version": {"Index": version + 1}, "Spec": spec}
             case "images", _:
                 if not swarm.images.get(unquote("/".join(rest[:-1])), ImageModel()).is_on_manager:
                     return 404, {"message": "No such image"}

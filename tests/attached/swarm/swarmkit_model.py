@@ -93,6 +93,7 @@ class SwarmKitModel:
         self.full: set[str] = set()
         self.down: set[str] = set()
         self.images: dict[str, ImageModel] = {}
+        self.configs: dict[str, Json] = {}
         self.services: dict[str, Json] = {}
         self.tasks: dict[str, Json] = {}
         self.updaters: dict[str, Updater] = {}

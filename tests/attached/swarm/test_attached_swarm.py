@@ -208,6 +208,9 @@ async def _has_ended(client: Client) -> bool:
 
 
 async def test_dockers_objects_cannot_be_changed(swarm: SwarmWithWorkers) -> None:
+    async with swarm.attach() as client:
+        with pytest.raises(api.Precondition, match="start 'swarmlab attach' first"):
+            await client.rebalance_pause("holidays")
     async with swarm.attach(state_dir=swarm.folder / "state") as client:
         with pytest.raises(api.Precondition, match="with the 'docker' command"):
             await client.remove_service((await client.list_services())[0].id)
@@ -218,9 +221,6 @@ async def test_dockers_objects_cannot_be_changed(swarm: SwarmWithWorkers) -> Non
         assert (await client.rebalance_status()).holders == ("a",)
         await client.release_pause("a")
         assert (await client.rebalance_status()).paused == "holidays"
-    async with swarm.attach() as client:
-        with pytest.raises(api.Precondition, match="start 'swarmlab attach' first"):
-            await client.rebalance_pause("holidays")
 
 
 async def test_a_strategy_that_keeps_failing_has_no_empty_plan(swarm: SwarmWithWorkers) -> None:
