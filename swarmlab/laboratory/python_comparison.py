@@ -69,7 +69,7 @@ def compare(
     workload: PathArgument = "",
     cluster: PathArgument = "",
     *,
-    baseline: StrategyArgument | list[StrategyArgument] | None = None,
+    baseline: StrategyArgument | list[StrategyArgument] | None = "spread",
     candidate: StrategyArgument | list[StrategyArgument] | None = None,
     plugins: object = (),
     baseline_plugins: object = (),
@@ -101,6 +101,7 @@ def compare(
     """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are shares, not per cent.
 
     Strategies, plugins and queues are as for `run_workload`, except that each run gets its own copy of an instance.
+    `baseline=None` selects that of the platform, as `ab` does without `--baseline`.
 
     Raises:
         NotFound: A file does not exist.

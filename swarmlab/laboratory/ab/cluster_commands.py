@@ -254,7 +254,8 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
         needs += [_PROMETHEUS.format("node-exporter and the kubelets"), _POD_QUERIES]
     if not live.is_predicted:
         needs.append(
-            f"Kubernetes may not deliver this result; --platform {KUBE.name} predicts the gain over kube-scheduler."
+            f"Kubernetes may not deliver this result; --platform {KUBE.name} --baseline {KUBE.baseline} predicts the "
+            "gain over kube-scheduler."
         )
     return commands, [*needs, _ROLLOUTS if origin.opt_ins else _OPT_IN]
 

@@ -57,6 +57,8 @@ def with_platform(
         return setting
     if not setting.platform and (any(arm.ref for arm in arms) or (profile.placer == "platform" and not has_moves)):
         profile = SWARMLAB
+    # In tests from before the profiles, `spread` stands for any cluster as it is.
+    is_explicit |= arms[0].strategy == SWARMLAB.baseline != profile.baseline
     follows = profile is not SWARMLAB and (bool(setting.platform) or not is_explicit)
     return replace(setting, platform=profile.name, follows_placer=follows)
 

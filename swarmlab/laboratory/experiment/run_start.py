@@ -23,6 +23,8 @@ from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
 SETTLING = api.HOUR
+#: Beginning of the note with the predicted placement.
+AT_THE_END = "Tasks on each node at the end"
 #: Most nodes that a note lists.
 _LISTED = 12
 #: A run says little if this share of the reserved CPU or memory has no node.
@@ -106,7 +108,7 @@ def describe_end(trace: Trace, started: Mapping[int, StartedTask], view: Snapsho
     before, now = _count_started(trace, started), Counter(names.get(task.node_id) for task in _list_present(view))
     changed = set(sorted(before, key=lambda name: -abs(now[name] - before[name]))[:_LISTED])
     listed = ", ".join(f"{name} {now[name]:,}" for name in before if name in changed)
-    text = f"Tasks on each node at the end: {listed}"
+    text = f"{AT_THE_END}: {listed}"
     if len(before) > _LISTED:
         text += f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
     if is_moving:

@@ -147,7 +147,7 @@ def test_the_origin_of_a_workload():
     write_inventory("pods.json", to_node("a"), to_pod("web-1", "a"))
     failing = "db.yml | machines:2x1cpu/1GiB | failures:mtbf=1h"
     texts = "db.yml", failing, "pods.json", "pods.json?default-spread=false", "services:count=2"
-    assert [tuple(find_origin(open_trace(text))) for text in texts] == [
+    assert [find_origin(open_trace(text))[:4] for text in texts] == [
         ((DOCKER_SWARM, OWN_CLUSTER), False, False, ()),
         ((DOCKER_SWARM, OWN_CLUSTER), False, False, ("/srv/db",)),
         ((KUBERNETES,), False, False, ()),
@@ -246,7 +246,7 @@ def test_notes_get_the_flags_of_ab():
 def test_moves_outside_of_the_measured_time_are_no_standstill(times, why):
     write_inventory("c.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
     flags = [f"--{name.replace('_', '-')}={text}" for name, text in times.items()]
-    assert why in run_ab("--workload", "c.json", "--seeds", "1", *flags).out
+    assert why in run_ab("--workload", "c.json", "--seeds", "1", "--platform=swarmlab", *flags).out
 
 
 def test_a_verdict_same_says_why():

@@ -216,6 +216,13 @@ def read_objects(
             found.unknown_fields.update(str(key) for key in item.fields.get("spec") or () if key not in SPEC_FIELDS)
     for item in _without_setup_jobs(list(declared.values()), options.get("jobs"), path, report):
         _add_declared(item, found)
+    if not (found.pods or found.controllers):  # They apply only to the pods of their own source.
+        related = {
+            "Service": found.services,
+            "PodDisruptionBudget": found.budgets,
+            "PersistentVolumeClaim": found.claims,
+        }
+        others.update({kind: len(objects) for kind, objects in related.items() if objects})
     if others:
         kinds = ", ".join(f"{number} {kind}" for kind, number in sorted(others.items()))
         report.note(f"{path}: other kinds are passed over: {kinds}")

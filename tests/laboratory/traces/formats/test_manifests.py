@@ -92,7 +92,7 @@ def test_each_kind_gives_the_pods_of_its_controller():
         "wide": 3,
     }
     assert trace.about["notes"] == [
-        "app.yaml: other kinds are passed over: 1 CronJob, 1 Service, 1 hook of Helm that no installation runs",
+        "app.yaml: other kinds are passed over: 1 CronJob, 1 hook of Helm that no installation runs",
         "controllers without pods: later, off, paused",
         "Jobs whose pods stay to the end, since their running time is unknown: queue, wide",
     ]
