@@ -87,7 +87,7 @@ def compare(
     gates: str | Iterable[str] = (),
     seeds: int | None = None,
     windows: int | None = None,
-    first_seed: int | None = None,
+    first_seed: int = 1,
     all_seeds: bool = False,
     floor: float = 0.01,
     confidence: float = 0.95,

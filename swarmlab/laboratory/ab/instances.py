@@ -22,6 +22,8 @@ class InstanceSet(NamedTuple):
     seeds: range
     #: Whether the files differ. Otherwise they are one instance.
     is_varied: bool
+    #: Number of further seeds with a file.
+    unused: int
 
 
 def find_instances(
@@ -51,7 +53,7 @@ def find_instances(
         raise api.InvalidSpec(
             f"{one} and {other} are identical, and so no independent samples; wanted: another instance for each seed"
         )
-    return InstanceSet(seeds, len(equals) > 1)
+    return InstanceSet(seeds, len(equals) > 1, len(set().union(*patterns.values()).difference(seeds)))
 
 
 def to_first_instance(text: str) -> str:

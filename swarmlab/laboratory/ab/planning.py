@@ -128,6 +128,8 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     has_instances = bool(instances and instances.is_varied)
     if instances:
         request = replace(request, first_seed=instances.seeds[0], seeds=len(instances.seeds))
+        if instances.unused:
+            notes.append(f"Instances left out, by the first seed or the number of seeds: {instances.unused}")
         if len(instances.seeds) > 1 and not has_instances:
             notes.append(f"The files of all {len(instances.seeds)} seeds are identical, so they count as one instance")
     _check_sites([to_first_instance(arm.cluster or cluster) for arm in arms if arm.is_site_model])

@@ -202,11 +202,11 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
     example = next(iter(firsts.values()))
     deciding = run_charts.deciding_panels(report.comparisons, example)
     # A single batch has only level lines.
-    deciding = [
+    varying = [
         one for one in deciding if any(len(set(run.series.get(one.series[0], ()))) > 1 for run in firsts.values())
     ]
     metrics = dict.fromkeys(name for one in report.comparisons for name in one.deciding_metrics)
-    bars = [bar_chart(report, name) for name in metrics if all(name not in one.series for one in deciding)][:_MOST_BARS]
+    bars = [bar_chart(report, name) for name in metrics if all(name not in one.series for one in varying)][:_MOST_BARS]
     lines = "Lines are means over the seeds, bands show minimum and maximum."
     nodes = f"At seed {min(one.run.seed for one in firsts.values())}. Of large clusters, only some nodes."
 
@@ -215,7 +215,7 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
 
     top = [
         section("Mean of each arm", describe_means(report), ChartGrid(bars, 0.8 + 0.25 * len(report.plan.arms))),
-        section("What decided", lines, run_charts.over_time_charts(runs, deciding)),
+        section("What decided", lines, run_charts.over_time_charts(runs, varying)),
         section("Usage of each node", f"CPU or memory, whichever is fuller. {nodes}", run_charts.usage_charts(firsts)),
     ]
     return top, [

@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.instances import find_instances
 
 TASKS = "arrival,service,count,cpus\n0,web,N,1\n"
 MACHINES = "name,cpus,memory\na,N,8GiB\n"
-SCENARIO = "nodes: 2\nservices:\n  web: {replicas: N}\nuntil: 5s\n"
+SCENARIO = "nodes: [{name: w, count: 2}]\nservices:\n  web: {replicas: N}\nuntil: 5s\n"
 
 
 @pytest.fixture(autouse=True)
@@ -34,6 +34,7 @@ def write(pattern, numbers, text=TASKS, first=1):
         ("{seed}.csv", MACHINES, ("services:count=1,replicas=4,cpu=1", "{seed}.csv")),
         ("app-{seed}.yml", SCENARIO, ("app-{seed}.yml",)),
     ],
+    ids=["workload", "cluster", "scenario"],
 )
 def test_each_seed_reads_its_file(name, text, setting):
     write(name, [3, 1], text)
@@ -59,14 +60,14 @@ def test_one_run_reads_the_file_of_its_seed():
 )
 def test_the_files_give_the_seeds(text):
     write("r={seed}/a.csv", range(1, 13), first=0)
-    assert find_instances([text], None, None, may_repeat=False) == (range(12), True)
-    assert find_instances([text], 3, 2, may_repeat=False) == (range(3, 5), True)
+    assert find_instances([text], None, None, may_repeat=False) == (range(12), True, 0)
+    assert find_instances([text], 3, 2, may_repeat=False) == (range(3, 5), True, 10)
 
 
 def test_numbers_are_no_files_but_settings_may_be():
     write("m{seed}.csv", [1, 2])
     assert find_instances(["services:count={seed}", "{seed}x4cpu/8GiB"], None, None, may_repeat=False) is None
-    assert find_instances(["a.yml?override=m{seed}.csv"], None, None, may_repeat=False) == (range(1, 3), True)
+    assert find_instances(["a.yml?override=m{seed}.csv"], None, None, may_repeat=False) == (range(1, 3), True, 0)
 
 
 @pytest.mark.parametrize(

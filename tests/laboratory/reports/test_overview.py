@@ -30,7 +30,7 @@ def judge(name, aim="spread", gates=(), noise=0.02, **values):
         (BASE, BASE | {key: value * (1 + noise * (-1) ** seed) for key, value in values.items()}) for seed in range(12)
     ]
     rules, aims = ComparisonRules(gates=tuple(map(parse_gate, gates))), (ArmAims(), ArmAims(strategies={name: aim}))
-    return compare_arms(name, pairs, seen=[12], planned=12, rules=rules, aims=aims)
+    return replace(compare_arms(name, pairs, seen=[12], planned=12, rules=rules, aims=aims), baseline="old")
 
 
 def a_report(*comparisons, **fields):

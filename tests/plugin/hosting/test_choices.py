@@ -190,7 +190,7 @@ def test_what_opposes() -> None:
     classes = {name: cls for name, (cls, _) in Host.load("spread").registry.classes().items()}
     pairs = {(a, b) for a in classes for b in classes if a < b and are_opposed(classes[a], classes[b])}
     packing = ("binpack", "first-fit", "lasting", "lasting-moves", "nilas", "offers")
-    spreading = ("kube", "least-allocated", "rebalance", "spread", "usage-aware")
+    spreading = ("kube", "least-allocated", "rebalance", "round-robin", "spread", "usage-aware")
     assert pairs == {tuple(sorted((one, other))) for one in packing for other in spreading}
     assert all(not are_opposed(cls, cls) for cls in classes.values())
 

@@ -83,6 +83,7 @@ def test_swarmlab_register_strategies() -> None:
 def test_swarmlab_register_plugins() -> None:
     known = {
         "affinity",
+        "calls",
         "cost",
         "decisions",
         "flapping",

@@ -135,7 +135,7 @@ def test_an_unknown_name_comes_with_near_ones(spec: str, message: str, mine: str
     [
         (
             "afinity",
-            "afinity: there is no plugin of that name; did you mean affinity? There are: affinity, cost, decisions",
+            "afinity: there is no plugin of that name; did you mean affinity? There are: affinity, calls, cost",
         ),
         ("{mine}:Plugg", "the file has no Plugg; did you mean Plug"),
     ],
