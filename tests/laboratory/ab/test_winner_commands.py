@@ -17,7 +17,6 @@ from swarmlab.attached.swarm import SwarmConfig
 from swarmlab.cli.attach.commands import _settings
 from swarmlab.cli.main import build_call
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
-from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.advice import _describe_standstill, _find_winners
@@ -175,7 +174,6 @@ def test_the_manual_lists_each_default_that_differs():
     assert rows["moves after an update"][2].endswith(api.format_duration(swarm.rollback_time))
     assert rows["longest call of your code"][0] == api.format_duration(OWN_FILES.decision)
     assert rows["longest call of your code"][3].endswith(api.format_duration(kubernetes.deadline))
-    assert rows["a failed node's tasks are replaced after"][0] == api.format_duration(LOST_AFTER)
 
 
 def run_ab(*words):
@@ -188,12 +186,14 @@ def test_each_report_ends_with_the_command():
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
-    assert done.lines[-2] == f"    {command}"
+    lines = [line.removeprefix("    ") for line in done.lines[-6:-1]]
+    assert lines[:2] == [command, "for d in default/web; do"]
+    block = "\n".join(lines)
     assert parse(command).shared == [folder]
-    assert f"````sh\n{command}\n````" in Path("report.markdown").read_text()
-    assert f"<code>{html.escape(command)}</code>" in Path("report.html").read_text()
+    assert f"````sh\n{block}\n````" in Path("report.markdown").read_text()
+    assert f"<code>{html.escape(block)}</code>" in Path("report.html").read_text()
     [found] = json.loads(Path("report.json").read_text())["comparisons"][0]["winner_commands"]
-    assert (found["cluster"], found["commands"], found["needs"]) == ("kubernetes", [command], done.lines[-1:])
+    assert (found["cluster"], found["commands"], found["needs"]) == ("kubernetes", lines, done.lines[-1:])
 
 
 def test_the_baseline_wins_if_the_candidate_is_worse():
@@ -208,7 +208,10 @@ def test_the_baseline_wins_if_the_candidate_is_worse():
     ("service", "flag"),
     [
         ({}, "--candidate-set rebalancer.allow=one-replica"),
-        ({"deploy": {"replicas": 2}, "volumes": ["/mnt/nfs:/data"]}, "--candidate-set rebalancer.shared=/mnt/nfs"),
+        (
+            {"deploy": {"replicas": 2, "labels": ["swarmlab.rebalance=auto"]}, "volumes": ["/mnt/nfs:/data"]},
+            "--candidate-set rebalancer.shared=/mnt/nfs",
+        ),
     ],
 )
 @pytest.mark.quick

@@ -62,7 +62,8 @@ def test_the_rules_of_a_stack_count_also_in_a_saved_trace(web, placed):
     [
         ("", 1),
         ("volumes: [/data:/data]", 0),
-        ("volumes: [/data:/data], deploy: {labels: [swarmlab.rebalance.allow=volumes]}", 1),
+        ("volumes: [/data:/data], deploy: {labels: [swarmlab.rebalance.allow=volumes]}", 0),  # Docker: only on request.
+        ("volumes: [/data:/data], deploy: {labels: [swarmlab.rebalance.allow=volumes, swarmlab.rebalance=auto]}", 1),
         ("deploy: {labels: [swarmlab.rebalance=never]}", 0),
         ("deploy: {restart_policy: {condition: none}}", 0),
         ("networks: [host]", 0),

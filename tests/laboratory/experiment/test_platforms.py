@@ -1,0 +1,196 @@
+"""A simulation follows the platform of its input: who places, when tasks fail over, and what blocks a move."""
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from kubernetes_builders import deployment
+from laboratory.measured_clusters import to_node, to_pod, write_inventory
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.laboratory import compare
+from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
+from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import MachineEvent
+from swarmlab.laboratory.traces.sources import open_trace
+
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/comparison-methods.md"
+MOUNT = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+UNEQUAL = "services:\n" + "".join(
+    f"  s{number}: {{image: app, deploy: {{resources: {{reservations: {{memory: {size}M}}}}}}}}\n"
+    for number, size in enumerate((2000, 50) * 3)
+)
+
+
+@pytest.fixture(autouse=True)
+def in_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def play(file="app.json", strategy="spread", until=0, stop=0, start=0, **fields):
+    """Return the tasks of two nodes at the end, and the result. The second node stops and starts at these seconds."""
+    trace = open_trace(file)
+    trace = trace if trace.machines else open_trace(f"{file} | machines:2x4cpu/8GiB")
+    events = [
+        MachineEvent(at=api.seconds(at), machine=1, event=what) for at, what in ((stop, "stop"), (start, "start")) if at
+    ]
+    limits, seen = CandidateLimits(in_process=True), []
+    run = Run(workload=file, strategy=strategy, horizon=api.seconds(until), limits=limits, metrics=("moves",), **fields)
+    result = simulate(run, trace=replace(trace, events=tuple(events)), watch=lambda cluster, _: seen.append(cluster))
+    view = seen[0].view
+    running = (task for task in view.tasks() if task.status.state == task.desired_state == api.TaskState.RUNNING)
+    counts = Counter(api.node_name(view.node(task.node_id)) for task in running)
+    return [counts[machine.name] for machine in trace.machines], result
+
+
+def an_object(kind, **spec):
+    return {"kind": kind, "metadata": {"name": "data"}, "spec": spec}
+
+
+def claim(mode):
+    return an_object("PersistentVolumeClaim", accessModes=[mode])
+
+
+def budget(app="web", **limit):
+    return an_object("PodDisruptionBudget", selector={"matchLabels": {"app": app}}, **limit)
+
+
+def tolerant(key="unreachable", **time):
+    toleration = {"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": "NoExecute", **time}
+    return deployment("web", 2, tolerations=[toleration])
+
+
+@pytest.mark.parametrize(
+    ("objects", "seconds"),
+    [
+        ([deployment("web", 2)], 350),
+        ([tolerant(tolerationSeconds=30)], 80),
+        ([tolerant("not-ready", tolerationSeconds=30)], 350),
+        ([deployment("web", 2, volumes=MOUNT), claim("ReadWriteMany")], 350),
+    ],
+)
+def test_a_pod_fails_over_when_its_toleration_ends(objects, seconds):
+    write_inventory("app.json", *objects)
+    for outage, wanted in ((seconds - 5, [1, 1]), (seconds + 5, [2, 0])):
+        counts, result = play(stop=100, start=100 + outage)
+        assert (counts, result.metrics["restarts"]) == (wanted, 1)
+
+
+@pytest.mark.parametrize(
+    "app", [tolerant(), deployment("web", 2) | {"kind": "StatefulSet"}, deployment("web", 2, volumes=MOUNT)]
+)
+def test_some_pods_wait_for_their_node(app):
+    write_inventory("app.json", app)
+    assert play(stop=100, until=4000)[0][0] == 1
+    assert play(stop=100, start=4000)[0] == [1, 1]
+    assert play(stop=100, start=130, platform="swarmlab")[0] == [2, 0]
+
+
+def test_a_daemon_restarts_on_its_node():
+    write_inventory("app.json", deployment("agent") | {"kind": "DaemonSet"})
+    assert play(stop=100, start=4000)[0] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("mode", "wanted"), [("ReadWriteOnce", [0, 4]), ("ReadWriteOncePod", [0, 1]), ("ReadWriteMany", [2, 2])]
+)
+def test_the_access_mode_limits_all_users_of_a_claim(mode, wanted):
+    write_inventory("app.json", deployment("web", 3, volumes=MOUNT), deployment("backup", volumes=MOUNT), claim(mode))
+    assert sorted(play()[0]) == wanted
+
+
+@pytest.mark.parametrize(
+    ("other", "why"),
+    [
+        (budget(maxUnavailable=0), "forbids all evictions"),
+        (budget(minAvailable=5), "needs 5 ready pods"),
+        (an_object("Service", selector={"app": "web"}, internalTrafficPolicy="Local"), "internalTrafficPolicy Local"),
+        (budget(minAvailable=4), ""),
+        (budget("api", maxUnavailable=0), ""),
+    ],
+)
+def test_budgets_and_services_block_moves(other, why):
+    write_inventory("app.json", deployment("web", 4), other)
+    counts, result = play(strategy="rebalance", start=100)
+    assert counts == ([4, 0] if why else [2, 2])
+    assert why in " ".join(result.notes)
+    assert not result.held_back.is_cut_off
+
+
+def test_opting_in_places_single_replicas_again():
+    singles = [to_pod(name, "a", f"{name}-1") for name in ("api", "dns", "db", "wiki")]
+    singles[1]["metadata"]["namespace"], singles[2]["spec"]["volumes"] = "kube-system", MOUNT
+    write_inventory("app.json", to_node("a"), to_node("b"), *singles, to_pod("web-1", "a"), to_pod("web-2", "a"))
+    assert [*list_opt_ins(open_trace("app.json"))] == ["default/web", "default/api", "default/wiki"]
+    counts, result = play(strategy="rebalance", follows_placer=True)
+    assert (counts, result.metrics["moves"]) == ([3, 3], 3)
+    assert play(strategy="kube", follows_placer=True)[0] == [6, 0]
+    assert play(strategy="rebalance")[0] == [5, 1]
+
+
+def test_a_deployment_with_the_gate_needs_no_rollout():
+    write_inventory("app.json", to_node("a"), to_pod("web-1", "a"), deployment("web", gated=True))
+    assert not list_opt_ins(open_trace("app.json"))
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "hostname: 'web{{.Task.Slot}}'",
+        "deploy: {update_config: {failure_action: rollback}}",
+        "stop_grace_period: 2m, deploy: {labels: [swarmlab.rebalance.order=stop-first]}",
+    ],
+)
+def test_the_checks_of_the_docker_mover_apply(setting):
+    Path("app.yml").write_text(f"services: {{web: {{image: web, scale: 2, {setting}}}}}")
+    assert play("app.yml", "rebalance", start=100)[0] == [2, 0]
+    assert play("app.yml", "rebalance", start=100, until=600, platform="swarmlab")[0] == [1, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fields", "verdict", "words"),
+    [
+        ({}, "same", "platform: Docker Swarm"),
+        ({"platform": "swarmlab"}, "better", "A Docker Swarm cannot deliver this"),
+        ({"metrics": "imbalance_memory"}, "better", "A Docker Swarm cannot deliver this"),
+        ({"candidate": "least-allocated"}, "better", "platform: swarmlab's own cluster"),
+        ({"candidate": ["least-allocated", "rebalance"]}, "same", "need swarmlab's own cluster: least-allocated"),
+    ],
+)
+def test_docker_gets_no_gain_from_placement(fields, verdict, words):
+    Path("app.yml").write_text(UNEQUAL)
+    result = compare("app.yml", "2x4cpu/8GiB", seeds=8, **{"candidate": "rebalance", **fields})
+    text = "\n".join([result.summary, *result.notes, *result.winner])
+    assert (result.verdict, words in text, "swarmlab attach" in text) == (verdict, True, False), text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "baseline"), [("", "kube"), ("--platform=swarmlab", "spread"), ("--metric=imbalance_cpu", "spread")]
+)
+def test_the_input_selects_the_baseline(flags, baseline):
+    write_inventory("app.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+    out = run_command(f"ab --workload=app.json --candidate=rebalance --seeds=6 --jobs=1 {flags}".split()).out
+    assert f"rebalance is better than {baseline}" in out
+    assert ("Kubernetes may not deliver" in out) == bool(flags)
+
+
+@pytest.mark.parametrize(
+    ("workload", "platform", "error"),
+    [("poisson:tasks=1", "nomad", "'nomad', wanted: one of docker"), ("poisson:tasks=1 | jobs", "docker", "with jobs")],
+)
+def test_a_platform_that_cannot_run_the_workload_is_refused(workload, platform, error):
+    with pytest.raises(api.InvalidSpec, match=error):
+        play(workload, platform=platform)
+
+
+def test_the_manual_has_the_profiles():
+    rows = {row[0]: row[1:] for line in PAGE.read_text().splitlines() if (row := line.strip("| ").split(" | "))}
+    assert rows["`--platform`"] == [f"`{name}`" for name in PROFILES]
+    assert rows["default baseline"] == [f"`{one.baseline}`" for one in PROFILES.values()]
+    assert rows["a failed node is noticed after"] == [api.format_duration(one.lost_after) for one in PROFILES.values()]
