@@ -32,7 +32,7 @@ from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
 from swarmlab.plugin.hosting.loading import load_installed, queue_specs
 from swarmlab.plugin.hosting.validation import constructor_parameters
-from swarmlab.plugin.move_rules import MoveRules, is_below, split_list
+from swarmlab.plugin.move_rules import ONE_REPLICA, MoveRules, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
 
@@ -61,6 +61,7 @@ _DOCKER_KEEPS = (
     "A service stays there for an hour after an update, and for good if its image declares a volume or cannot be read. "
     "'swarmlab rebalance plan' says why tasks stay."
 )
+_DOWNTIME = "A service with one replica has brief downtime when it moves, unless its updates start first."
 _PULLS = "The prediction needs these pulls on the manager, which cannot read the images from their registry."
 #: {platform: the kinds of cluster that run its workloads}
 _CLUSTERS = {KUBE: (KUBERNETES,), DOCKER: (DOCKER_SWARM, OWN_CLUSTER)}
@@ -243,6 +244,8 @@ def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[lis
         )
     if live.needs_samples:
         needs.append(_PROMETHEUS.format("cAdvisor"))
+    if ONE_REPLICA in split_list(live.settings.get("allow", "")):
+        needs.append(_DOWNTIME)
     return commands, [*needs, _DOCKER_KEEPS]
 
 

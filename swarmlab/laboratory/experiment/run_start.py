@@ -23,8 +23,8 @@ from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
 SETTLING = api.HOUR
-#: Beginning of the note with the predicted placement.
-AT_THE_END = "Tasks on each node at the end"
+#: Beginnings of the notes with the present and the predicted placement.
+AT_THE_START, AT_THE_END = "The start is the placement", "Tasks on each node at the end"
 #: Most nodes that a note lists.
 _LISTED = 12
 #: A run says little if this share of the reserved CPU or memory has no node.
@@ -91,7 +91,7 @@ def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
     listed = ", ".join(f"{name} {count:,}" for name, count in list(counts.items())[:_LISTED])
     if len(counts) > _LISTED:
         listed += ", ..."
-    text = f"The start is the placement in {trace.start.source} ({listed})"
+    text = f"{AT_THE_START} in {trace.start.source} ({listed})"
     if rest := len(trace) - len(started):
         text += f", to which {rest:,} of {len(trace):,} tasks are added"
     return f"{text}; {REDEPLOY} begins with empty nodes"

@@ -18,7 +18,7 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial import TrialReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
-from swarmlab.laboratory.experiment.run_start import AT_THE_END
+from swarmlab.laboratory.experiment.run_start import AT_THE_END, AT_THE_START
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
@@ -332,7 +332,9 @@ def list_notes(report: TrialReport) -> list[str]:
             lambda one: [f"Caveat: {'; '.join(own)}."] if (own := one.losses if is_single else one.caveats) else []
         ),
         *filter(None, (one.standstill for one in comparisons)),
-        *sorted(reader_notes(report, is_short=True), key=lambda note: AT_THE_END not in note),
+        *sorted(
+            reader_notes(report, is_short=True), key=lambda note: AT_THE_START not in note and AT_THE_END not in note
+        ),
         *of_each(_explain_verdict),
     ]
     return list(dict.fromkeys(note.replace("?.", "?") for note in notes))

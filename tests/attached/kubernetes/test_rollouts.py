@@ -24,9 +24,11 @@ def test_a_pod_does_not_avoid_its_predecessor(strategy, wanted):
     assert roll([replica("web", "a", nodeName="n1")], [replica("web", "b")], strategy) == [wanted]
 
 
-def test_another_deployment_counts_unless_it_is_rolled_out():
+def test_another_deployment_counts_unless_it_is_rolled_out(monkeypatch):
     old, new = replica("api", "a", nodeName="n1"), replica("api", "b", memory="64Mi", nodeName="n2")
     assert roll([old], [replica("web", "b")]) == ["n2"]
+    assert roll([old, new], [replica("web", "b")]) == ["n2"], "the pods of the harness are years old: it is stuck"
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.rollouts._PROGRESS_DEADLINE", 10**19)
     assert roll([old, new], [replica("web", "b")]) == ["n1"]
 
 

@@ -136,6 +136,14 @@ def test_a_docker_swarm_loses_only_the_gain_of_another_placement():
     assert "is lost" not in " ".join(write(DOCKER_SWARM, has_moved=False).needs)
 
 
+def test_a_docker_swarm_gets_its_pulls_first_and_a_warning_of_downtime():
+    origin = WorkloadOrigin((DOCKER_SWARM,), False, False, (), unread_images=("example.org/app:1",))
+    arm = Arm(name="new", strategy="rebalance", parameters={"rebalancer.allow": "one-replica"})
+    [found] = write_commands(arm, SETTING, origin, has_moved=True)
+    assert found.commands[0] == "docker pull example.org/app:1"
+    assert "brief downtime" in " ".join(found.needs)
+
+
 def test_the_own_cluster_waits_for_data_that_is_not_shared():
     assert "waits for a failed node" in write(OWN_CLUSTER).needs[0]
     assert "waits" not in " ".join(write(OWN_CLUSTER, parameters={"rebalancer.shared": "/srv"}).needs)

@@ -22,7 +22,7 @@ PAGE = Path(__file__).resolve().parents[3] / "docs/reference/comparison-methods.
 MOUNT = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
 UNEQUAL = "services:\n" + "".join(
     f"  s{number}: {{image: app, deploy: {{resources: {{reservations: {{memory: {size}M}}}}}}}}\n"
-    for number, size in enumerate((2000, 50) * 3)
+    for number, size in enumerate((2000, 50, 100) * 3)
 )
 
 
@@ -164,7 +164,7 @@ def test_the_checks_of_the_docker_mover_apply(setting):
 )
 def test_docker_gets_no_gain_from_placement(fields, verdict, words):
     Path("app.yml").write_text(UNEQUAL)
-    result = compare("app.yml", "2x4cpu/8GiB", seeds=8, **{"candidate": "rebalance", **fields})
+    result = compare("app.yml", "3x4cpu/8GiB", **{"candidate": "rebalance", **fields})
     text = "\n".join([result.summary, *result.notes, *result.winner])
     assert (result.verdict, words in text, "swarmlab attach" in text) == (verdict, True, False), text
 

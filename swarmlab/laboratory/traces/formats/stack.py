@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -25,6 +26,7 @@ from swarmlab.laboratory.traces.generators import MAX_TASKS
 from swarmlab.laboratory.traces.text_files import is_glob
 from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
+from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE
 from swarmlab.scheduling.rebalancer.guards.rules import NODE_NETWORKS
 from swarmlab.settings import REFUSED_KEYS
 
@@ -127,14 +129,22 @@ def _without_unused_keys(root: Section) -> yaml.Node:
     keys = services.nodes()
     for key, item in services.entries():
         if not key.startswith("x-") or (item.is_mapping and "image" in item.section().nodes()):
-            texts = "image", _read_image(item.section())
-            name, image = (yaml.ScalarNode("tag:yaml.org,2002:str", text, item.node.start_mark, None) for text in texts)
+            texts = {"image": _read_image(item.section())}
+            if _reads_slot(item.section()):  # That limits its moves in a Docker Swarm.
+                texts["hostname"] = "{{.Task.Slot}}"
+            to_node = partial(yaml.ScalarNode, "tag:yaml.org,2002:str", start_mark=item.node.start_mark)
+            added = [(to_node(name), to_node(text)) for name, text in texts.items()]
             kept = [pair for own, pair in item.section().nodes().items() if own not in _UNUSED_KEYS]
-            pairs.append((keys[key][0], to_mapping(item.section(), [*kept, (name, image)])))
+            pairs.append((keys[key][0], to_mapping(item.section(), [*kept, *added])))
     top = {key: pair for key, pair in root.nodes().items() if key not in ("secrets", "configs")}
     if "services" in top:
         top["services"] = top["services"][0], to_mapping(services, pairs)
     return to_mapping(root, top.values())
+
+
+def _reads_slot(service: Section) -> bool:
+    nodes = (pair[1] for key, pair in service.nodes().items() if key in ("hostname", "environment"))
+    return any(SLOT_TEMPLATE.search(yaml.serialize(node)) for node in nodes)
 
 
 def _read_image(service: Section) -> str:
