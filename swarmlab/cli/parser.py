@@ -127,6 +127,8 @@ class Parser(argparse.ArgumentParser):
             message = f"unknown flag {unknown}{suggest_names(unknown, self.flags())}"
         elif unknown:
             message = f"unexpected argument {quote(unknown)}"
+            if unknown.endswith((".yml", ".yaml")) and "--workload" in self.flags():
+                message += "; --workload takes one file, or a quoted glob such as 'stacks/*.yml'"
         if self.remark and message.startswith(("unexpected argument", "the following arguments are required")):
             message += f"; {self.remark}"
         raise UsageError(message.removeprefix("argument "), self.prog)

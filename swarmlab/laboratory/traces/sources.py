@@ -34,6 +34,7 @@ from swarmlab.laboratory.traces.trace import (
     merge_reports,
     report_notes,
     with_columns,
+    with_note,
 )
 from swarmlab.laboratory.traces.usage_curves import join_curves
 from swarmlab.laboratory.traces.valid_services import with_valid_services
@@ -352,7 +353,13 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
         from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 
         return read_usage_files(path, read_format_settings(path, name, settings))
-    return read_file(path, name, settings, _derive_rng(seed, place, name))
+    trace = read_file(path, name, settings, _derive_rng(seed, place, name))
+    if name != "stack" and (given := path_of(text)) and given.is_dir():
+        from swarmlab.laboratory.traces.documents import find_stacks
+
+        if find_stacks(given):
+            return with_note(trace, f"{text} is read as {name}; for its stack files, write 'stack:{text}'")
+    return trace
 
 
 def _locate(text: str) -> tuple[str, Path, str]:

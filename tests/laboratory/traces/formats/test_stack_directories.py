@@ -102,6 +102,13 @@ def test_one_step_gives_pinned_services_their_machine():
     assert not simulate(Run(workload="lab", cluster="nodes.csv", strategy="spread")).doubts
 
 
+def test_stacks_beside_an_inventory_are_named():
+    write({"a.yml": WEB, "b.yml": WEB, "nodes.csv": "name,cpus,memory\nnas,4,16GiB\n"})
+    with pytest.raises(InvalidSpec, match="write 'stack:lab'"):
+        simulate(Run(workload="lab", strategy="spread"))
+    assert list_services("stack:lab") == ["a_web", "b_web"]
+
+
 def test_stacks_may_share_a_host_port():
     text = "services: {web: {image: a, ports: [{target: 80, published: 80, mode: host}]}}"
     write({"a.yml": text, "b.yml": text})
