@@ -4,14 +4,26 @@ Services have `talks.NAME`, `requests`, `from` and `work_ms`. Nodes have `zone`,
 """
 
 import math
+import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, cast
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Floats, Ints, NodeView, NotFound, Option, ServiceName, ServiceView, hookimpl
+from swarmlab.plugin import (
+    SECOND,
+    ClusterView,
+    Floats,
+    Ints,
+    NodeView,
+    NotFound,
+    Option,
+    ServiceName,
+    ServiceView,
+    hookimpl,
+)
 
 OPTIONS = (
     Option("routing", "overlay", "overlay: all replicas get equal shares of a caller's calls; local: its node's first"),
@@ -19,10 +31,13 @@ OPTIONS = (
     Option("timeout_ms", 10_000.0, "duration of a call to a saturated node, or to a service without a task"),
 )
 _TALKS = "talks."
+_MISSPELLED = re.compile(r"talk\..+|talks([-_].*)?|work[-.]?ms|request")
 #: Terms of Erlang's formula. Later ones are negligible below 40,000 cores.
 _MOST_TERMS = 1024
 #: Stands for 0 in divisions and logarithms.
 _TINY = 1e-12
+#: For so long a new service may wait for its first scheduling round, and is left out.
+_GRACE = SECOND // 4
 
 
 class CallModel:
@@ -36,7 +51,7 @@ class CallModel:
         ValueError: A label or an option is invalid, or a round-trip time is missing.
     """
 
-    def __init__(self, view: ClusterView, **options: str | float) -> None:
+    def __init__(self, view: ClusterView, _without: Collection[str] = (), **options: str | float) -> None:
         given = {one.name: options.pop(one.name, view.options.get(f"calls.{one.name}", one.default)) for one in OPTIONS}
         if options:
             raise ValueError(f"calls has no option {min(options)}, wanted: one of {', '.join(given)}")
@@ -57,8 +72,16 @@ class CallModel:
         requests, self._work = (
             np.array([_read_label(one, key) for one in services]) for key in ("requests", "work_ms")
         )
+        # A service that has ended, or is scaled to 0, has no traffic.
+        is_active = np.array(
+            [not (one.id in _without or (one.mode, one.replicas) == ("replicated", 0)) for one in services], bool
+        )
+        requests *= is_active
+        self._rates *= is_active[self._callers] & is_active[self._receivers]
         self._arrivals = requests + np.bincount(self._receivers, self._rates, len(services))
         self._demand = self._arrivals * self._work / 1000
+        #: Whether there are any calls or requests.
+        self.has_traffic = bool(self._arrivals.any())
         self._call_rate, self._request_rate = float(self._rates.sum()), float(requests.sum())
 
         machines = nodes.to_list()
@@ -74,7 +97,7 @@ class CallModel:
                 self._access[row, [*used]] = [requests[row] * _read_rtt(node, zone, why) for node in used.values()]
 
         cpus = np.maximum(nodes.cpu_total, 1) / 1e9
-        self._cores = np.maximum(cpus.round(), 1)
+        self._cores = np.ceil(cpus)
         self._speed = cpus / self._cores * [_read_label(node, "speed", 1) for node in machines]
         self._terms = np.arange(1, 1 + min(self._cores.max(initial=1), _MOST_TERMS))
         with np.errstate(divide="ignore"):
@@ -84,6 +107,8 @@ class CallModel:
         """Yield the rows of caller and callee, and the rate. A name means a service of the caller's stack first."""
         by_name = {service.name: service for service in view.services.values()}
         for caller in view.services.values():
+            if typos := sorted(filter(_MISSPELLED.fullmatch, caller.labels)):
+                raise ValueError(f"{caller.name} has the label {typos[0]}, wanted: talks.NAME, requests or work_ms")
             for key in sorted(key for key in caller.labels if key.startswith(_TALKS)):
                 short = ServiceName.of(caller.id, caller.name, caller.labels, view.services.get)
                 name, rate = key.removeprefix(_TALKS), _read_label(caller, key)
@@ -187,6 +212,9 @@ class Calls:
         self._metrics: dict[str, Any] = {}
         #: The keys of `CallModel.callees` whose service has existed. It may have ended since.
         self._found = set[tuple[str, str]]()
+        #: {service: the instant from which it counts even without a task}
+        self._deadlines: dict[str, int] = {}
+        self._next_deadline, self._has_begun = math.inf, False
 
     @hookimpl
     def swarmlab_add_options(self) -> Sequence[Option]:
@@ -197,15 +225,24 @@ class Calls:
     def swarmlab_measure(self, view: ClusterView) -> dict[str, Any]:
         """Return the metrics of the model. Only the response time has a direction, which makes it the objective."""
         state = view.version, view.nodes.tasks.tobytes(), dict(view.options)
-        if state != self._state:
-            model = CallModel(view)
+        if state != self._state or view.now >= self._next_deadline:
+            model = CallModel(view, self._find_new_services(view))
             self._found.update(pair for pair, exists in model.callees.items() if exists)
             if missing := model.callees.keys() - self._found:
                 (caller, key), names = min(missing), [one.name for one in view.services.values()]
                 [near] = get_close_matches(key.removeprefix(_TALKS), names, 1, 0)
                 raise NotFound(f"the label {key} of {caller} names no service, wanted: one such as {near}")
-            has_labels = model.callees or any("requests" in one.labels for one in view.services.values())
             metrics = model.measure(model.counts)
-            self._metrics = {**metrics, "response_ms": (metrics["response_ms"], "lower")} if has_labels else {}
+            self._metrics = {**metrics, "response_ms": (metrics["response_ms"], "lower")} if model.has_traffic else {}
             self._state = state
         return self._metrics
+
+    def _find_new_services(self, view: ClusterView) -> Collection[str]:
+        """Return those without a task that have just arrived. Samples begin after the round of the first ones."""
+        now = view.now
+        deadline = now if not self._has_begun else now + _GRACE
+        self._has_begun |= bool(view.nodes.tasks.any())
+        self._deadlines = {service: self._deadlines.get(service, deadline) for service in view.services}
+        new = {one: at for one, at in self._deadlines.items() if at > now and not view.nodes.tasks_of(one).any()}
+        self._next_deadline = min(new.values(), default=math.inf)
+        return new

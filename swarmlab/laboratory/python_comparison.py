@@ -131,7 +131,8 @@ def compare(
         raise api.InvalidSpec("baseline is an empty list, wanted: at least one strategy")
     baselines = [
         create_arm("baseline", one, baseline_plugins, baseline_parameters, baseline_rebalance, baseline_queue)
-        for one in rivals
+        for place, one in enumerate(rivals)
+        if one not in rivals[:place]
     ]
     others = [
         create_arm("candidate", one, candidate_plugins, candidate_parameters, candidate_rebalance, candidate_queue)

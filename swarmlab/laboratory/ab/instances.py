@@ -1,9 +1,11 @@
 """Finds the instance files of an A/B test whose workload or cluster has `{seed}`, and checks that they differ."""
 
 import glob
+import gzip
 import hashlib
 import os
 import re
+import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -51,7 +53,7 @@ def find_instances(
         twins = next(group for group in equals.values() if len(group) > 1)
         one, other = (fill_seed(" with ".join(patterns), seed) for seed in twins[:2])
         raise api.InvalidSpec(
-            f"{one} and {other} are identical, and so no independent samples; wanted: another instance for each seed"
+            f"{one} and {other} are identical, and so not independent samples; wanted: another instance for each seed"
         )
     return InstanceSet(seeds, len(equals) > 1, len(set().union(*patterns.values()).difference(seeds)))
 
@@ -91,7 +93,10 @@ def _expand(name: str) -> list[Path]:
 
 
 def _hash_instance(pattern: str, seed: int) -> bytes:
-    """Return a hash of the lines of a file or directory, without the white space at their ends."""
+    """Return a hash of the lines of a file or directory, without the white space at their ends.
+
+    The header of a gzip file is left out, since it has a name and a time.
+    """
     name, digest = fill_seed(pattern, seed), hashlib.sha256()
     if not (paths := _expand(name)):
         found = _list_seeds(pattern)
@@ -102,9 +107,9 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
         try:
-            with file.open("rb") as lines:
+            with gzip.open(file) if file.suffix == ".gz" else file.open("rb") as lines:
                 for line in filter(None, map(bytes.rstrip, lines)):
                     digest.update(line + b"\n")
-        except OSError as error:
-            raise api.InvalidSpec(f"{file}: {error.strerror}") from error
+        except (OSError, EOFError, zlib.error) as error:
+            raise api.InvalidSpec(f"{file}: {error}") from error
     return digest.digest()

@@ -129,7 +129,7 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     if instances:
         request = replace(request, first_seed=instances.seeds[0], seeds=len(instances.seeds))
         if instances.unused:
-            notes.append(f"Instances left out, by the first seed or the number of seeds: {instances.unused}")
+            notes.append(f"Only the seeds {instances.seeds[0]} to {instances.seeds[-1]} ran; others have files, too")
         if len(instances.seeds) > 1 and not has_instances:
             notes.append(f"The files of all {len(instances.seeds)} seeds are identical, so they count as one instance")
     _check_sites([to_first_instance(arm.cluster or cluster) for arm in arms if arm.is_site_model])
@@ -164,7 +164,8 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         # The first windows or files are no random sample.
         early=not (request.all_seeds or request.windows or has_instances),
         window=window_length(workload, request.windows, cluster) if request.windows else api.Duration(0),
-        same_tasks=not (request.windows or has_instances or is_generated) and is_recorded(workload),
+        same_tasks=not (request.windows or has_instances or is_generated)
+        and (bool(instances) or is_recorded(workload)),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
         is_about_power=_is_about_power(arms, traits),
         placing_alike=tuple(

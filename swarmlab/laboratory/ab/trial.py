@@ -432,7 +432,10 @@ class Trial:
         return self._runs.successes(arm)
 
     def _compare(self, baseline: Arm, candidate: Arm, replay: ReplayGap | None) -> Comparison:
+        # Baselines can be ranked only on the same seeds.
+        shared = set.intersection(*(set(self.outcomes(arm.name)) for arm in self.plan.baselines))
         pairs = self._runs.pairs(baseline.name, candidate.name)
+        pairs = {seed: pair for seed, pair in pairs.items() if seed in shared or not shared}
         runs, rules = list(pairs.values()), self.plan.rules
         _require_places(runs)
         if runs:

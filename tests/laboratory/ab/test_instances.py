@@ -1,5 +1,6 @@
 """`{seed}` gives each seed its own workload, cluster or scenario."""
 
+import gzip
 import json
 from pathlib import Path
 
@@ -84,6 +85,13 @@ def test_bad_instances_are_named_before_any_run(numbers, more, message):
     write("a{seed}.csv", numbers)
     with pytest.raises((api.NotFound, api.InvalidSpec), match=message):
         compare("a{seed}.csv", "2x4cpu/8GiB", baseline=lambda node: 1 / 0, candidate="binpack", **more)
+
+
+def test_compressed_copies_are_identical():
+    for seed in 1, 2:
+        with gzip.open(f"a{seed}.csv.gz", "wt") as file:
+            file.write(TASKS)
+    assert not find_instances(["a{seed}.csv.gz"], None, None, may_repeat=False).is_varied
 
 
 def test_identical_files_are_one_trace():

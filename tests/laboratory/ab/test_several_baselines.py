@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
-from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult, name_arms
+from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.reports.junit import junit_report
 from swarmlab.laboratory.reports.overview import to_overview
 from swarmlab.laboratory.reports.sweep_charts import sweep_curves
@@ -31,7 +31,10 @@ class NormalRuns:
         for job in jobs:
             self.runs[key := f"{job.arm} {job.run.seed}"] += 1
             metrics = {"moves": random.Random(key).gauss(*self.arms[job.arm])}
-            yield job, RunResult(run=job.run, metrics=metrics, log_sha256=key)
+            yield (
+                job,
+                FailedRun(error="no") if key == "flaky 2" else RunResult(run=job.run, metrics=metrics, log_sha256=key),
+            )
 
 
 def judge(metric="moves", gates=(), first_seed=1, **arms):
@@ -64,6 +67,11 @@ def test_the_headline_names_the_strongest_baseline(more, verdict, strongest, sta
     assert overview.headline[1:] == [f"Strongest baseline by move count: {strongest}.", f"mine: {standing}."]
     assert [cell.value for cell in overview.rows[0].cells[:2]] == ["30", "10"]
     assert overview.rows[0].cells[3].change.endswith(f" vs {strongest[0]}")
+
+
+def test_a_seed_at_which_a_baseline_fails_counts_for_none():
+    report = judge(a=(30, 1), flaky=(20, 1), c=(20, 1), mine=(5, 1))
+    assert {one.seeds for one in report.all_comparisons} == {report.seeds - 1}
 
 
 def test_all_baselines_are_in_curves_and_test_results():

@@ -74,6 +74,7 @@ def test_saturated_and_unplaced_services_time_out(measure):
 def test_without_requests_and_zones_a_call_is_measured(measure):
     services = {"web": "talks.api=50", "api": "work_ms=5"}
     assert measure(services, {"web": [0], "api": [1]}, "2x0.5cpu/1GiB") == pytest.approx([20.5, 0.5, 1, 0])
+    assert measure(services, {"web": [0], "api": [0]}, "1x1.4cpu/1GiB")[0] > 5
     assert measure(services, {"web": [0], "api": [1]}, "2x512cpu/1GiB", rtt_ms=3) == pytest.approx([8, 3, 1, 0])
 
 
@@ -82,6 +83,7 @@ def test_without_requests_and_zones_a_call_is_measured(measure):
     [
         ("talks.apo=1", {}, "the label talks.apo of web names no service, wanted: one such as api"),
         ("talks.api=-1", {}, "the label talks.api of web is '-1', wanted: a number from 0"),
+        ("talk.api=1", {}, "web has the label talk.api, wanted: talks.NAME"),
         ("requests=nan", {}, "the label requests of web is 'nan'"),
         ("work_ms=4ms", {}, "the label work_ms of web is '4ms'"),
         ("from=c", {}, "lacks the label rtt.c, .* web has the label from=c"),
@@ -107,6 +109,17 @@ def test_services_may_arrive_later(run):
     assert run(PAIR, late=["api"]).series["remote_calls"][-1] == 1
     series = run(PAIR | {"more": "requests=80|work_ms=5"}, "1x1cpu/1GiB@rtt.a=0", late=["more"]).series["response_ms"]
     assert (series[0], series[-1]) == pytest.approx((100, 180 * 50 / 90))
+
+
+def test_only_services_that_stay_pending_time_out(tmp_path):
+    def run(*rows):
+        lines = (f"{row},requests=1|work_ms=10\n" for row in rows)
+        (tmp_path / "app.csv").write_text("arrival,lifetime,service,cpus,labels\n" + "".join(lines))
+        return run_workload(tmp_path / "app.csv", "1x8cpu/8GiB", plugins=["calls"], horizon="10s").metrics
+
+    assert run(*(f"{at},3,s{at},1" for at in range(7)))["response_ms"] == pytest.approx(10)
+    assert run("0,99,a,5", "0,99,b,5")["saturated_calls"] == pytest.approx(0.5)
+    assert run("0,99,a,5", "5,99,b,5")["saturated_calls"] == pytest.approx(0.25, abs=0.02)
 
 
 def test_a_short_name_means_the_service_of_the_same_stack(tmp_path):
