@@ -1,11 +1,9 @@
 """Finds the instance files of an A/B test whose workload or cluster has `{seed}`, and checks that they differ."""
 
 import glob
-import gzip
 import hashlib
 import os
 import re
-import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -14,6 +12,7 @@ from swarmlab import api
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
 from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import path_of, split_workload
+from swarmlab.laboratory.traces.text_files import open_content
 
 _SHAPE = re.compile(r"(\d|\{seed\})+x[^/]*cpu")
 
@@ -95,7 +94,7 @@ def _expand(name: str) -> list[Path]:
 def _hash_instance(pattern: str, seed: int) -> bytes:
     """Return a hash of the lines of a file or directory, without the white space at their ends.
 
-    The header of a gzip file is left out, since it has a name and a time.
+    A compressed file is unpacked, since its header has a name and a time.
     """
     name, digest = fill_seed(pattern, seed), hashlib.sha256()
     if not (paths := _expand(name)):
@@ -106,10 +105,7 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
             "--first-seed and --seeds select the seeds"
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
-        try:
-            with gzip.open(file) if file.suffix == ".gz" else file.open("rb") as lines:
-                for line in filter(None, map(bytes.rstrip, lines)):
-                    digest.update(line + b"\n")
-        except (OSError, EOFError, zlib.error) as error:
-            raise api.InvalidSpec(f"{file}: {error}") from error
+        with open_content(file) as lines:
+            for line in filter(None, map(bytes.rstrip, lines)):
+                digest.update(line + b"\n")
     return digest.digest()

@@ -55,7 +55,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     if not path.is_file():
         raise api.NotFound(f"{path}: {'a folder, wanted a file' if path.is_dir() else 'no such file'}")
     try:
-        with _content(path) as file:
+        with open_content(path) as file:
             data = file.read(most)
     except (EOFError, OSError, zlib.error, lzma.LZMAError, tarfile.TarError, zipfile.BadZipFile) as error:
         kind = "gzip " if path.suffix == ".gz" or isinstance(error, EOFError) else "compressed "
@@ -77,7 +77,7 @@ def open_lines(path: Path) -> Iterator[str]:
     Raises:
         InvalidSpec: The file is truncated, or in another encoding than UTF-8 and UTF-16.
     """
-    with _content(path) as file:
+    with open_content(path) as file:
         encoding = _encoding(file.read(200))
         file.seek(0)
         lines = io.TextIOWrapper(file, encoding, newline="")
@@ -118,7 +118,7 @@ def find_file(folder: Path, *names: str) -> Path | None:
 
 
 @contextmanager
-def _content(path: Path) -> Iterator[IO[bytes]]:
+def open_content(path: Path) -> Iterator[IO[bytes]]:
     """Open the text of a file: the file, its decompressed stream, or the only file of an archive."""
     with path.open("rb") as file:
         start = file.read(8)

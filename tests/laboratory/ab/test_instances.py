@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.instances import find_instances
 
 TASKS = "arrival,service,count,cpus\n0,web,N,1\n"
 MACHINES = "name,cpus,memory\na,N,8GiB\n"
-SCENARIO = "nodes: [{name: w, count: 2}]\nservices:\n  web: {replicas: N}\nuntil: 5s\n"
+SCENARIO = "description: d\nnodes: [{name: w, count: 2}]\nservices:\n  web: {replicas: N}\nuntil: 5s\n"
 
 
 @pytest.fixture(autouse=True)
