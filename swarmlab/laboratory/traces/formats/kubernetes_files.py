@@ -217,7 +217,7 @@ def read_objects(
     for item in _without_setup_jobs(list(declared.values()), options.get("jobs"), path, report):
         _add_declared(item, found)
     if not (found.pods or found.controllers):  # They apply only to the pods of their own source.
-        related = {
+        related: dict[str, Sequence[object]] = {
             "Service": found.services,
             "PodDisruptionBudget": found.budgets,
             "PersistentVolumeClaim": found.claims,
