@@ -92,7 +92,7 @@ class CallModel:
         #: Network time of the users' requests in each second, if a node has all tasks of a service.
         self._access = np.zeros(self.counts.shape)
         for row, service in enumerate(services):
-            if zone := dict(service.labels).get("from"):
+            if zone := _read_labels(service).get("from"):
                 why = f"since {service.name} has the label from={zone}"
                 self._access[row, [*used]] = [requests[row] * _read_rtt(node, zone, why) for node in used.values()]
 
@@ -107,9 +107,10 @@ class CallModel:
         """Yield the rows of caller and callee, and the rate. A name means a service of the caller's stack first."""
         by_name = {service.name: service for service in view.services.values()}
         for caller in view.services.values():
-            if typos := sorted(filter(_MISSPELLED.fullmatch, caller.labels)):
+            labels = _read_labels(caller)
+            if typos := sorted(filter(_MISSPELLED.fullmatch, labels)):
                 raise ValueError(f"{caller.name} has the label {typos[0]}, wanted: talks.NAME, requests or work_ms")
-            for key in sorted(key for key in caller.labels if key.startswith(_TALKS)):
+            for key in sorted(key for key in labels if key.startswith(_TALKS)):
                 short = ServiceName.of(caller.id, caller.name, caller.labels, view.services.get)
                 name, rate = key.removeprefix(_TALKS), _read_label(caller, key)
                 callee = by_name.get(caller.name.removesuffix(short) + name)
@@ -175,21 +176,27 @@ def _to_number(given: Any, what: str, *, is_positive: bool = False) -> float:
     return number
 
 
+def _read_labels(owner: ServiceView | NodeView) -> dict[str, str]:
+    """Return the labels without the prefix that pods need. Reading an absent key of this copy causes no note."""
+    return {key.removeprefix("swarmlab."): value for key, value in owner.labels.items()}
+
+
 def _read_label(owner: ServiceView | NodeView, key: str, default: float = 0) -> float:
     """Return a number, which must be positive if its default is."""
-    # Reading an absent key of the original would cause a note.
-    return _to_number(dict(owner.labels).get(key, default), f"the label {key} of {owner.name}", is_positive=default > 0)
+    return _to_number(
+        _read_labels(owner).get(key, default), f"the label {key} of {owner.name}", is_positive=default > 0
+    )
 
 
 def _read_rtt(node: NodeView, zone: str, why: str) -> float:
-    if f"rtt.{zone}" not in node.labels:
+    if f"rtt.{zone}" not in _read_labels(node):
         raise ValueError(f"{node.name} lacks the label rtt.{zone}, wanted: its round-trip time in ms, {why}")
     return _read_label(node, f"rtt.{zone}")
 
 
 def _read_zones(nodes: Mapping[int, NodeView], count: int, default_rtt: float) -> tuple[Floats, Floats]:
     """Return two tables of nodes by zones: 1 for a node's own zone, and its round-trip times."""
-    zones = {at: dict(node.labels).get("zone", "") for at, node in nodes.items()}
+    zones = {at: _read_labels(node).get("zone", "") for at, node in nodes.items()}
     sizes = Counter(zones.values())
     if not any(sizes):
         return np.ones((count, 1)), np.full((count, 1), default_rtt)

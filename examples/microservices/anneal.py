@@ -5,7 +5,7 @@ import math
 import numpy as np
 from swarmlab_plugins.calls import CallModel
 
-from swarmlab.plugin import Placement, Plan, Strategy
+from swarmlab.plugin import SECOND, DeferredGroups, Placement, Plan, Strategy
 
 
 class Anneal(Strategy):
@@ -14,7 +14,13 @@ class Anneal(Strategy):
     name = "anneal"
 
     def __init__(self, steps=2000):
-        self.steps = steps
+        self.steps, self.deadlines = steps, {}
+
+    def plan_in_background(self, groups, view):
+        """A live cluster gets the services of a stack one by one, so wait two seconds for the others."""
+        self.deadlines = {group.id: self.deadlines.get(group.id, view.now + 2 * SECOND) for group in groups}
+        wait = min(self.deadlines.values(), default=0) - view.now
+        return DeferredGroups(tuple(self.deadlines), wait) if wait > 0 else None
 
     def place(self, groups, view):
         start = super().place(groups, view)  # Any plan that fits.

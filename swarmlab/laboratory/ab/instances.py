@@ -105,7 +105,10 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
             "--first-seed and --seeds select the seeds"
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
-        with open_content(file) as lines:
-            for line in filter(None, map(bytes.rstrip, lines)):
-                digest.update(line + b"\n")
+        try:
+            with open_content(file) as lines:
+                for line in filter(None, map(bytes.rstrip, lines)):
+                    digest.update(line + b"\n")
+        except Exception as error:  # Each kind of archive has its own.
+            raise api.InvalidSpec(f"{file} cannot be read: {error}") from error
     return digest.digest()

@@ -78,8 +78,16 @@ class CustomMetrics:
             if len(later) < (count := sum(at >= run.warmup / 1e9 for at in samples)):
                 notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
         measuring = {*self._own.measure_names.plugins.values()}
-        silent = [hook.plugin for hook in self._own.hooks.measures if hook.plugin not in measuring]
-        notes += [f"{plugin} has measured nothing; the workload may lack the labels that it reads" for plugin in silent]
+        silent = [
+            f"{hook.plugin} has measured nothing; the workload may lack the labels that it reads"
+            for hook in self._own.hooks.measures
+            if hook.plugin not in measuring
+        ]
+        notes[:0] = silent
+        if result.reasons is not None:
+            result = replace(
+                result, reasons=replace(result.reasons, plugin_notes=(*silent, *result.reasons.plugin_notes))
+            )
         errors = *self._errors.values(), *(note for host in self._copies for note in host.notes)
         notes += [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
         named = {**hosts, **copied}

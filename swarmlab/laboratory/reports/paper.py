@@ -99,6 +99,8 @@ def write_paper(
 def _list_figures(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> Iterator[tuple[str, ChartGrid]]:
     slices, arms = list(list_slices(sweep.reports, sweep.workloads)), len(sweep.reports[0].plan.arms)
     for metric, label in labels.items():
+        if not any(run.metrics.get(metric) for report in sweep.reports for run in report.runs):
+            continue
         if not slices:
             chart = bar_chart(sweep.reports[0], metric)
             yield metric, ChartGrid([chart], 0.6 + 0.25 * arms, width=_WIDTH, is_narrow=True)
@@ -142,14 +144,17 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
         for row in (block := [row for row in rows if row.workload == workload]):
             cells = [_escape(workload) if row is block[0] else "", _escape(row.arm)]
             cells += [_format_cell(row, block, metric, label) for metric, label in labels.items()]
-            cells += [" / ".join(map(format_number, row.times.values())) or "--", row.verdict or "baseline"]
+            cells += [
+                " / ".join(dict.fromkeys(map(format_number, row.times.values()))) or "--",
+                row.verdict or "baseline",
+            ]
             body.append(" & ".join(cells[skipped:]) + r" \\")
     seeds = {row.workload: row.seeds for row in rows if row.means}
     each = [*seeds.values()][:1] if len({*seeds.values()}) == 1 else [f"{own} ({on})" for on, own in seeds.items()]
     caption = [
         *dict.fromkeys(map(describe_means, sweep.reports)),
-        "The best mean is bold. A verdict is the worst of the paired tests against each baseline.",
-        "Decision time is the median / 99th percentile of a scheduling round.",
+        "Bold marks the best mean where a direction is declared. A verdict is the worst of the paired tests against each baseline.",
+        "Decision time is the median of a scheduling round, followed by the 99th percentile if that differs.",
         *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
         f"Seeds {', '.join(each) or 'none'}; swarmlab {first.version}.",
     ]
@@ -160,6 +165,7 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
         r"\begin{table*}",
         r"\centering",
         rf"\caption{{{_escape(' '.join(caption))}}}",
+        r"\label{tab:swarmlab}\smallskip",
         r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
         rf"\begin{{tabular}}{{{'ll'[skipped:]}{'r' * (len(labels) + 1)}l}}",
         *body,

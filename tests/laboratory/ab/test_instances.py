@@ -92,6 +92,9 @@ def test_compressed_copies_are_identical():
         with gzip.open(f"a{seed}.csv.gz", "wt") as file:
             file.write(TASKS)
     assert not find_instances(["a{seed}.csv.gz"], None, None, may_repeat=False).is_varied
+    Path("a2.csv.gz").write_bytes(Path("a1.csv.gz").read_bytes()[:30])
+    with pytest.raises(api.InvalidSpec, match=r"a2\.csv\.gz cannot be read"):
+        find_instances(["a{seed}.csv.gz"], None, None, may_repeat=False)
 
 
 def test_identical_files_are_one_trace():

@@ -122,6 +122,20 @@ def test_only_services_that_stay_pending_time_out(tmp_path):
     assert run("0,99,a,5", "5,99,b,5")["saturated_calls"] == pytest.approx(0.25, abs=0.02)
 
 
+def test_pods_have_the_labels_with_a_prefix(tmp_path):
+    (tmp_path / "app.yml").write_text(
+        "".join(
+            f"---\napiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: {name}}}\nspec:\n"
+            f"  selector: {{matchLabels: {{app: {name}}}}}\n  template:\n"
+            f"    metadata: {{labels: {{app: {name}, swarmlab.{key}: '5'}}}}\n"
+            "    spec: {containers: [{name: c, image: x}]}\n"
+            for name, key in (("web", "talks.api"), ("api", "work_ms"))
+        )
+    )
+    result = run_workload(tmp_path / "app.yml", "1x8cpu/8GiB", plugins=["calls"])
+    assert result.metrics["response_ms"] == pytest.approx(5)
+
+
 def test_a_short_name_means_the_service_of_the_same_stack(tmp_path):
     for stack, work in ("one", 1), ("two", 100):
         (tmp_path / f"{stack}.yml").write_text(
