@@ -153,7 +153,8 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
     each = [*seeds.values()][:1] if len({*seeds.values()}) == 1 else [f"{own} ({on})" for on, own in seeds.items()]
     caption = [
         *dict.fromkeys(map(describe_means, sweep.reports)),
-        "Bold marks the best mean where a direction is declared. A verdict is the worst of the paired tests against each baseline.",
+        "Bold marks the best mean where a direction is declared.",
+        "A verdict is the worst of the paired tests against each baseline.",
         "Decision time is the median of a scheduling round, followed by the 99th percentile if that differs.",
         *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
         f"Seeds {', '.join(each) or 'none'}; swarmlab {first.version}.",
