@@ -6,6 +6,7 @@ services:
   attach:
     image: ${SWARMLAB_IMAGE:-swarmlab}
     command: ["--auto", "--strategy", "rebalance"]
+    hostname: "{{.Node.Hostname}}"  # Commands show where it runs.
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
       - state:/state  # Settings, pauses and halts are in the config swarmlab-state.

@@ -29,7 +29,8 @@ def _deploy_stack(stage: Stage) -> None:
     archive, file = str(first.home / "image.tar"), first.home / "attach.yml"
     first.docker("save", "--output", archive, "swarmlab", seconds=BUILD_SECONDS)
     for host in stage.hosts:
-        host.docker("load", "--input", archive, seconds=BUILD_SECONDS)
+        if host is not first:
+            host.docker("load", "--input", archive, seconds=BUILD_SECONDS)
         swarm.docker("node", "update", "--availability", "active", host.name)
     # The hosts share their files, so each has its socket at another path.
     socket = json.dumps(f"{first.home.parent}/{{{{.Node.Hostname}}}}/docker.sock")

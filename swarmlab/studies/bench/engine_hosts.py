@@ -47,6 +47,8 @@ class EngineHost(NetworkHost):
     programs: Sequence[Path] = ()
     #: The memory that its Engine reports, in GiB; 0: that of the machine.
     memory = 0
+    #: Its Engine pulls the images of tasks. Without a registry, name resolution takes 20 s to fail.
+    pulls_images = False
 
     @property
     def docker_host(self) -> str:
@@ -92,8 +94,7 @@ class EngineHost(NetworkHost):
             "--cgroup-parent", f"/{self.namespace}",
             "--shutdown-timeout", "2",
             log="dockerd.log",
-            # There is no registry, and name resolution takes 20 s to fail.
-            env={"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"},
+            env={"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "0" if self.pulls_images else "1"},
         )  # fmt: skip
         end = time.monotonic() + START_SECONDS
         while "Server Version" not in self.run(self.tool("docker"), "info", check=False):

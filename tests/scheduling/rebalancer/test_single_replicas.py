@@ -183,6 +183,21 @@ def test_single_replicas_wait_while_nodes_go_in_turn(elects):
     assert (count_tasks(cluster)[2], cluster.manager.rebalance_status().turns_end) == (4, None)
 
 
+def test_they_also_wait_if_the_rebalancer_has_gone_with_the_node():
+    cluster = start(allow="one-replica")
+    reboot(cluster, "w1")
+    cluster.set(mode="plan")  # So it misses the loss.
+    cluster.stop("w2")
+    cluster.set(mode="auto")
+    assert not cluster.state.turns_end
+    cluster.elect()
+    cluster.start_worker("w2")
+    cluster.wait(2)
+    assert count_tasks(cluster)[1] == 0
+    cluster.wait(10)
+    assert count_tasks(cluster)[1] >= 3
+
+
 def test_a_deployment_by_docker_interrupts_nothing_until_a_node_changes():
     cluster = start(singles=1, allow="one-replica")
     [service] = cluster.view.services()
