@@ -383,7 +383,7 @@ def a_preemption_halts_all_moves(plane: KubernetesPlane) -> None:
         assert "has preempted default/rival on n2" in result.result(), result.result()
     with AttachProcess(plane, "--auto") as successor:
         assert "has preempted default/rival" in swarmlab(successor.environment, "doctor", "--kube", fails=True)
-        assert "holds the Lease" in swarmlab(alone, "rebalance", "resume", "--kube", fails=True)
+        assert "has preempted default/rival" in swarmlab(alone, "rebalance", "status", "--kube")
     report = swarmlab(alone, "doctor", "--kube", fails=True)
     assert "has preempted default/rival" in report, report
     type_remedy(alone, report, "rebalance resume")

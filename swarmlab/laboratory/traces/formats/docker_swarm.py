@@ -73,7 +73,10 @@ async def _read_trace(address: str) -> Trace:
         _mount_declared_volumes(container, facts.get(container["Image"], api.ImageFacts()))
     trace = trace_from_api(nodes, services, tasks)
     if unread := sorted(names - facts.keys()):
-        trace.about = {**trace.about, "unread_images": unread}
+        notes = [
+            f"the image {name} is assumed to declare no volume: {why}" for name, why in sorted(images.errors.items())
+        ]
+        trace.about = {**trace.about, "unread_images": unread, "notes": [*trace.about.get("notes", ()), *notes]}
     return trace
 
 
