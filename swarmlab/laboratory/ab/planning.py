@@ -144,7 +144,9 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     )
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
     is_explicit, has_moves = bool(request.metrics or request.gates), any(own.moves_tasks for own in traits)
-    setting = with_platform(setting, request.platform, arms, is_explicit=is_explicit, has_moves=has_moves)
+    setting = with_platform(
+        setting, request.platform, arms, request.baseline_count, is_explicit=is_explicit, has_moves=has_moves
+    )
     if setting.platform == DOCKER.name and (
         names := [arm.label for arm, own in zip(arms, traits, strict=True) if own.only_places]
     ):

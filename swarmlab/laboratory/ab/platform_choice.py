@@ -46,7 +46,13 @@ def choose_baseline(platforms: Iterable[PlatformProfile | None], *, is_explicit:
 
 
 def with_platform(
-    setting: Run, profile: PlatformProfile | None, arms: Sequence[Arm], *, is_explicit: bool, has_moves: bool
+    setting: Run,
+    profile: PlatformProfile | None,
+    arms: Sequence[Arm],
+    baseline_count: int,
+    *,
+    is_explicit: bool,
+    has_moves: bool,
 ) -> Run:
     """Return the setting with the platform on which these arms are compared.
 
@@ -58,7 +64,7 @@ def with_platform(
     if not setting.platform and (any(arm.ref for arm in arms) or (profile.placer == "platform" and not has_moves)):
         profile = SWARMLAB
     # In tests from before the profiles, `spread` stands for any cluster as it is.
-    is_explicit |= arms[0].strategy == SWARMLAB.baseline != profile.baseline
+    is_explicit |= {arm.strategy for arm in arms[:baseline_count]} == {SWARMLAB.baseline} != {profile.baseline}
     follows = profile is not SWARMLAB and (bool(setting.platform) or not is_explicit)
     return replace(setting, platform=profile.name, follows_placer=follows)
 
