@@ -108,7 +108,7 @@ class CallModel:
         by_name = {service.name: service for service in view.services.values()}
         for caller in view.services.values():
             labels = _read_labels(caller)
-            if typos := sorted(filter(_MISSPELLED.fullmatch, labels)):
+            if typos := sorted(key for key in labels if _MISSPELLED.fullmatch(key) and labels[key][:1].isdecimal()):
                 raise ValueError(f"{caller.name} has the label {typos[0]}, wanted: talks.NAME, requests or work_ms")
             for key in sorted(key for key in labels if key.startswith(_TALKS)):
                 short = ServiceName.of(caller.id, caller.name, caller.labels, view.services.get)

@@ -110,5 +110,6 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
                 for line in filter(None, map(bytes.rstrip, lines)):
                     digest.update(line + b"\n")
         except Exception as error:  # Each kind of archive has its own.
-            raise api.InvalidSpec(f"{file} cannot be read: {error}") from error
+            if file in paths:  # A reader reports the files of a directory that it needs.
+                raise api.InvalidSpec(f"{file} cannot be read: {error}") from error
     return digest.digest()

@@ -59,6 +59,19 @@ def test_bars_and_lines_show_means_and_intervals_without_color():
     assert compute_means(replace(report, plan=replace(report.plan, same_tasks=True)), "packing")["old"].margin is None
 
 
+def test_one_instance_has_no_error_bars_and_negative_means_are_shown():
+    report = a_report()
+    runs = tuple(replace(run, metrics={"packing": -run.metrics["packing"]}) for run in report.runs)
+    chart = bar_chart(replace(report, runs=runs, plan=replace(report.plan, same_tasks=True)), "packing")
+    assert (len(chart.marks), chart.x.first, chart.x.last) == pytest.approx((2, -63, 0))
+
+
+def test_without_results_there_is_no_figure(tmp_path):
+    sweep = SweepReport(verdict="inconclusive", workloads=("w",), reports=(replace(a_report(), runs=()),))
+    assert write_paper(tmp_path, sweep, [{"old": {}}]) == ["table.tex", "table.csv"]
+    assert "Seeds none;" in (tmp_path / "table.tex").read_text()
+
+
 @pytest.mark.slow
 def test_the_tables_have_the_seeds_that_all_arms_share(tmp_path):
     assert write(tmp_path, "n=1", "n=2") == ["table.tex", "table.csv", "packing-by-n.{pdf,svg}"]

@@ -2,21 +2,20 @@
 
 import gzip
 import json
-import os
 import random
-from pathlib import Path
 
 import numpy as np
 import pytest
 from swarmlab_plugins.calls import CallModel
 
 from swarmlab import api
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import hookimpl
 
 ZONES = "2x1cpu/8GiB@zone=a,rtt.a=2,rtt.b=20+1x2cpu/8GiB@zone=b,rtt.a=30,speed=2"
 PAIR = {"web": "requests=10|from=a|talks.api=100", "api": "work_ms=5"}
-M3 = Path(os.environ.get("SWARMLAB_DATA", "data"), "affinity")
+M3 = find_data() / "affinity"
 
 
 @pytest.fixture

@@ -320,7 +320,10 @@ def _add_related(item: _FileObject, found: KubernetesObjects) -> bool:
     if not item.key or str(item.fields.get("apiVersion", "")).rpartition("/")[0] not in ("", "policy"):
         return False
     if item.kind == "Service":
-        found.services.append(item.convert(KubernetesService))
+        try:
+            found.services.append(item.convert(KubernetesService))
+        except api.InvalidSpec:  # Kubernetes would refuse it, too. The note on other kinds counts it.
+            return False
     elif item.kind == "PodDisruptionBudget":
         found.budgets.append(item.convert(DisruptionBudget))
     elif item.kind == "PersistentVolumeClaim":
