@@ -304,7 +304,9 @@ def test_failed_seeds_belong_to_searches() -> None:
 def test_the_distribution_lists_every_package() -> None:
     """pyproject.toml lists the packages, since two top-level folders install under longer names."""
     listed = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"])
-    assert listed == {_module_name(path) for path in MODULES if path.name == "__init__.py"}
+    assert {name for name in listed if ".repository." not in name} == {
+        _module_name(path) for path in MODULES if path.name == "__init__.py"
+    }
 
 
 def test_the_distribution_requires_what_is_imported() -> None:

@@ -30,3 +30,8 @@ def create_directory(path: Path, mode: int = PRIVATE, *, widen: bool = False) ->
     found = path.lstat()
     if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and found.st_mode & mode != mode:
         path.chmod(stat.S_IMODE(found.st_mode) | mode)
+
+
+def find_cache() -> Path:
+    """Return swarmlab's directory in the user's cache. It may not exist yet."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab"

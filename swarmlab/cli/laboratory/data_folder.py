@@ -3,11 +3,14 @@
 import os
 from pathlib import Path
 
-#: Default of $SWARMLAB_DATA up to version 0.3. It still applies where it exists and `data` does not.
+from swarmlab.edges.directories import find_cache
+
+#: Default of $SWARMLAB_DATA up to version 0.3.
 DATA = Path("../shared/data")
 
 
 def find_data() -> Path:
-    """Return the folder with the public data."""
-    default = DATA.resolve() if DATA.is_dir() and not Path("data").is_dir() else "data"
+    """Return $SWARMLAB_DATA, or else the cache. While that does not exist, the default of an earlier version may."""
+    places = find_cache() / "data", Path("data"), DATA.resolve()
+    default = next(filter(Path.is_dir, places), places[0])
     return Path(os.environ.get("SWARMLAB_DATA") or default)

@@ -20,7 +20,7 @@ RUNS = _FOLDER / "runs"
 DASHBOARD = "http://localhost:3000/d/swarmlab-compare"
 JOB_DASHBOARD = "http://localhost:3000/d/swarmlab-queues"
 #: The Compose file and the files that it mounts, as part of the package.
-_SHIPPED = Path(__file__).with_name("monitoring")
+_SHIPPED = (str(COMPOSE_FILE), "grafana/dashboards", "grafana/prometheus", "grafana/provisioning")
 #: Mode of files: the containers read them as other users.
 _READABLE = 0o644
 #: Users add their clusters to this one.
@@ -43,7 +43,7 @@ def prepare_folder() -> None:
     """
     try:
         home = _find_home()
-        shipped = {home / path: data for path, data in read_shipped_files(_SHIPPED)}
+        shipped = {home / path: data for path, data in read_shipped_files(*_SHIPPED)}
         if not (home / COMPOSE_FILE).exists():
             for path in sorted(_FOLDER.rglob("*")):
                 if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):

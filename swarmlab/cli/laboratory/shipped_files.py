@@ -1,13 +1,15 @@
-"""Files of the repository that the package carries for its users. In a clone, their folders are symbolic links."""
+"""Files of the repository that the package carries for its users. pyproject.toml installs them below `repository`."""
 
 from collections.abc import Iterator
 from pathlib import Path
 
+_INSTALLED, _CLONE = Path(__file__).with_name("repository"), Path(__file__).parents[3]
 
-def read_shipped_files(folder: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield the relative path and the content of each file, without the bytecode that an installation adds."""
-    for path in sorted(folder.iterdir()):
-        if not path.is_dir():
-            yield Path(path.name), path.read_bytes()
-        elif path.name != "__pycache__":
-            yield from ((path.name / inner, data) for inner, data in read_shipped_files(path))
+
+def read_shipped_files(*names: str) -> Iterator[tuple[Path, bytes]]:
+    """Yield the path in the repository and the content of these files and directories, without bytecode."""
+    for name in names:
+        root = _INSTALLED if (_INSTALLED / name).exists() else _CLONE
+        for path in sorted((root / name).rglob("*")) or [root / name]:
+            if not path.is_dir() and "__pycache__" not in path.parts:
+                yield path.relative_to(root), path.read_bytes()

@@ -11,7 +11,7 @@ from tempfile import NamedTemporaryFile
 import msgspec
 
 from swarmlab import api
-from swarmlab.edges.directories import create_directory
+from swarmlab.edges.directories import create_directory, find_cache
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.studies.strategy_search.judged_run import JudgedRun
 
@@ -25,7 +25,7 @@ def private_folder(name: str = "") -> Path:
     Raises:
         StateError: It cannot be created.
     """
-    folder = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "referee" / name
+    folder = find_cache() / "referee" / name
     try:
         create_directory(folder)
         if folder.stat().st_mode & 0o077:

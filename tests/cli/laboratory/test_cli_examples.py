@@ -49,6 +49,17 @@ def test_a_file_is_no_folder_for_the_examples():
     assert "examples: File exists, wanted: a folder" in result.err
 
 
+@pytest.mark.parametrize(
+    ("name", "package"),
+    [
+        ("docker-compose.monitoring.yml", "cli/laboratory/repository"),
+        ("examples/scenarios/rejoin.yml", "sim/scenarios"),
+    ],
+)
+def test_the_copy_in_the_package_is_current(name, package):
+    assert (ROOT / "swarmlab" / package / Path(name).name).read_text() == (ROOT / name).read_text()
+
+
 def test_the_wheel_has_the_examples_and_each_file_of_the_package():
     source = Path("source")
     for name in ("swarmlab", "strategies", "plugins", "examples", "grafana"):
@@ -59,6 +70,8 @@ def test_the_wheel_has_the_examples_and_each_file_of_the_package():
     subprocess.run([sys.executable, "-c", build], cwd=source, check=True, capture_output=True)
     with zipfile.ZipFile(next(Path().glob("*.whl"))) as wheel:
         wheel.extractall("installed")
-    assert files_in(Path("installed/swarmlab/cli/laboratory/demo/files")) == files_in(ROOT / "examples")
+    assert not [path for path in source.rglob("*") if path.is_symlink()], "a ZIP archive would lose them"
+    for name in ("examples", "grafana/dashboards", "grafana/prometheus", "grafana/provisioning"):
+        assert files_in(Path("installed/swarmlab/cli/laboratory/repository", name)) == files_in(ROOT / name)
     missing = files_in(source / "swarmlab").keys() - files_in(Path("installed/swarmlab")).keys()
     assert sorted(name for name in missing if not name.endswith(FOR_CHECKS)) == []

@@ -7,17 +7,14 @@ from swarmlab import api
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 
-#: The folder `examples` of the repository, as part of the package.
-_SHIPPED = Path(__file__).with_name("files")
-
 
 def examples(options: argparse.Namespace) -> None:
     """Write the examples that are missing, and name those that differ. Raises StateError."""
     folder = Path(options.folder)
     written = 0
     try:
-        for name, data in read_shipped_files(_SHIPPED):
-            path = folder / name
+        for name, data in read_shipped_files("examples"):
+            path = folder / name.relative_to("examples")
             if not path.exists():
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(data)

@@ -1,0 +1,50 @@
+# Prometheus and Grafana, for the runs that `swarmlab ab --grafana` has stored and for clusters on this machine:
+#
+#   docker compose -f docker-compose.monitoring.yml up
+#
+# Dashboards: http://localhost:3000 (no login). Prometheus: http://localhost:9090. Both listen only on this machine.
+name: swarmlab-monitoring
+
+services:
+  prometheus:
+    image: prom/prometheus:v2.55.1
+    # The script imports the stored runs, also those that come later, and starts Prometheus with the flags.
+    entrypoint: [sh, /etc/prometheus/start.sh, /runs, /prometheus]
+    command:
+      - --config.file=/etc/prometheus/prometheus.yml
+      # Simulated runs have the time of their trace, which may be long ago.
+      - --storage.tsdb.retention.time=10y
+      - --storage.tsdb.retention.size=5GB
+    extra_hosts:
+      # Only live clusters need it. With rootless Docker or Podman, set SWARMLAB_HOST to an address of this machine.
+      - host.docker.internal:${SWARMLAB_HOST:-host-gateway}
+    volumes:
+      - ./grafana/prometheus:/etc/prometheus:ro,z
+      - ./grafana/runs:/runs:ro,z
+      - prometheus:/prometheus
+    ports:
+      - 127.0.0.1:9090:9090
+    restart: unless-stopped
+
+  grafana:
+    image: grafana/grafana:11.6.0
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      # Viewers may use Explore, and change panels without saving them.
+      GF_USERS_VIEWERS_CAN_EDIT: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/cluster.json
+    volumes:
+      - ./grafana/provisioning:/etc/grafana/provisioning:ro,z
+      - ./grafana/dashboards:/var/lib/grafana/dashboards:ro,z
+    ports:
+      - 127.0.0.1:3000:3000
+    depends_on:
+      - prometheus
+    restart: unless-stopped
+
+volumes:
+  prometheus:
