@@ -89,3 +89,11 @@ def needs_solver() -> None:
     """Skip a test that without OR-Tools would only get another result."""
     if find_spec("ortools") is None:
         pytest.skip("OR-Tools is not installed")
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _without_hints_about_time():
+    """On a busy machine, any run could get the hint to skip its estimates."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("swarmlab.laboratory.experiment.run_metrics.SLOW_ESTIMATES", float("inf"))
+        yield

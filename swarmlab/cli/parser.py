@@ -21,6 +21,10 @@ FORMATS = ("table", "wide", "json", "jsonl", "yaml", "name")
 DEFAULT_TIMEOUT = "30s"
 
 
+#: How the help describes a strategy or plugin, which may also be the dotted name of a module.
+_CODE = "NAME|FILE"
+
+
 class SingleValue(argparse.Action):
     """Stores the value of a flag that has one, and reports a second one to the parser."""
 
@@ -81,6 +85,11 @@ class Parser(argparse.ArgumentParser):
         # The rest of a command line cannot have flags in between.
         mixed = all(action.nargs not in (argparse.REMAINDER, argparse.PARSER) for action in self._actions)
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
+        for action in self._actions:
+            if str(action.metavar).startswith(_CODE) and (given := getattr(options, action.dest, None)):
+                from swarmlab.plugin.hosting.module_names import resolve_module_name as resolve  # A slow import.
+
+                setattr(options, action.dest, [*map(resolve, given)] if isinstance(given, list) else resolve(given))
         for check in self.checks:
             check(options)
         return options
@@ -314,6 +323,11 @@ def add_platform(parser: Parser) -> None:
         ("docker", "kubernetes", "swarmlab"),
         "platform whose rules are simulated (default: that of the workload)",
     )
+
+
+def add_skip_estimates(parser: Parser) -> None:
+    """Add the flag that leaves out the slowest metrics."""
+    parser.switch("--skip-estimates", "leave out the metrics compaction and inflation, which are slow with plugins")
 
 
 def add_move_time(parser: Parser) -> None:

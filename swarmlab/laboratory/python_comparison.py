@@ -2,6 +2,7 @@
 
 import copy
 import inspect
+import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -19,12 +20,14 @@ from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platfor
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.runs import (
+    WITHOUT_ESTIMATES,
     Arm,
     CandidateLimits,
     EndlessPreemption,
     FailedRun,
     Run,
     RunResult,
+    advise_on_estimates,
     parse_preemption_cost,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -97,6 +100,7 @@ def compare(
     platform: str = "",
     warmup: str = "0",
     horizon: str = "0",
+    skip_estimates: bool = False,
 ) -> ComparisonResult:
     """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are shares, not per cent.
 
@@ -151,6 +155,7 @@ def compare(
         warmup=parse_duration(warmup),
         horizon=parse_duration(horizon),
         limits=CandidateLimits(in_process=True),
+        metrics=WITHOUT_ESTIMATES if skip_estimates else (),
     )
     request = TrialRequest(
         setting=setting,
@@ -172,6 +177,10 @@ def compare(
     report = trial.run(SerialBackend(partial(_run_job, own.catalog)))
     if report.interrupted:
         raise KeyboardInterrupt
+    if advice := advise_on_estimates(
+        [run for arm in plan.arms for run in trial.outcomes(arm.name).values()], "skip_estimates=True"
+    ):
+        logging.getLogger(__name__).warning(advice)
     return _to_result(with_advice(report, trial, own.catalog).for_readers())
 
 

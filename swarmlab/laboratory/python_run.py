@@ -1,5 +1,6 @@
 """Runs a workload from Python, in the caller's process: for notebooks, scripts and debuggers."""
 
+import logging
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -7,7 +8,15 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.trial_folder import load_runs
-from swarmlab.laboratory.experiment.runs import CandidateLimits, Run, RunResult, fill_seed, parse_preemption_cost
+from swarmlab.laboratory.experiment.runs import (
+    WITHOUT_ESTIMATES,
+    CandidateLimits,
+    Run,
+    RunResult,
+    advise_on_estimates,
+    fill_seed,
+    parse_preemption_cost,
+)
 from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
 from swarmlab.plugin.hosting.loading import Catalog
@@ -44,6 +53,7 @@ def run_workload(
     seed: int = 0,
     warmup: str = "0",
     horizon: str = "0",
+    skip_estimates: bool = False,
 ) -> RunResult:
     """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, `jobs`, `periods`, `users`.
 
@@ -80,13 +90,17 @@ def run_workload(
         warmup=parse_duration(warmup),
         horizon=parse_duration(horizon),
         limits=CandidateLimits(in_process=True),
+        metrics=WITHOUT_ESTIMATES if skip_estimates else (),
     )
     if run.rebalance == run.strategy and not isinstance(moving, str) and moving is not chosen:
         raise api.InvalidSpec(f"strategy and rebalance both have the name {run.strategy!r}, wanted: different names")
     own = Catalog({} if isinstance(moving, str) else {moving.name: (moving, "")}, offers)
     placing = None if isinstance(chosen, str) else chosen
     check_move_settings(run, placing, queue_plugin, own)
-    return simulate(run, strategy=placing, queue=queue_plugin, own=own)
+    result = simulate(run, strategy=placing, queue=queue_plugin, own=own)
+    if advice := advise_on_estimates([result], "skip_estimates=True"):
+        logging.getLogger(__name__).warning(advice)
+    return result
 
 
 def to_parameters(given: Mapping[str, Any] | None) -> dict[str, str]:

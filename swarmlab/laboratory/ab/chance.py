@@ -5,15 +5,14 @@ Runs cannot show it: a generator with a fixed seed repeats its luck at each seed
 
 import ast
 import inspect
-from collections.abc import Iterator, Mapping, Sequence
-from importlib.metadata import entry_points
-from importlib.util import find_spec
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import CodeType
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.plugin.hosting.file_import import read_sources
-from swarmlab.plugin.hosting.loading import GROUP, is_file, load_installed, queue_specs, split_spec
+from swarmlab.plugin.hosting.loading import is_file, queue_specs, split_spec
+from swarmlab.plugin.hosting.module_names import list_installed_files
 
 #: Modules and attributes that give random or scrambled numbers. `random_` has the shipped strategy.
 _SOURCES = frozenset({"random", "random_", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})
@@ -32,7 +31,7 @@ def find_chance(run: Run, own: Mapping[str, str] | None = None) -> str:
         if own and spec in own:
             return f"{own[spec]} in {spec}"
     paths = [Path(split_spec(spec)[0]) for spec in specs if is_file(spec)]
-    paths += _installed_files([spec for spec in specs if not is_file(spec)])
+    paths += list_installed_files([spec for spec in specs if not is_file(spec)])
     sources_by_path = {file: code for path in paths for file, code in read_sources(str(path)).items()}
     for path, code in sources_by_path.items():
         try:
@@ -83,17 +82,3 @@ def _list_code_names(code: CodeType) -> Iterator[str]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _list_code_names(constant)
-
-
-def _installed_files(names: Sequence[str]) -> Iterator[Path]:
-    """Yield the files of other installed packages that have one of these names of strategies or plugins as a string."""
-    shipped = load_installed(shipped=True)
-    others = [name for name in names if name not in shipped.strategies and name not in shipped.plugins]
-    strings = [f"{quote}{name}{quote}".encode() for name in others for quote in "'\""]
-    for point in entry_points(group=GROUP) if others else ():
-        spec = find_spec(point.module.partition(".")[0])
-        if spec is not None and spec.origin and point.dist is not None and point.dist.name != "swarmlab":
-            origin = Path(spec.origin)
-            files = sorted(origin.parent.rglob("*.py")) if spec.submodule_search_locations else [origin]
-            if any(string in file.read_bytes() for file in files for string in strings):
-                yield from files

@@ -14,7 +14,7 @@ from swarmlab.laboratory.ab.instances import find_instances, to_first_instance
 from swarmlab.laboratory.ab.platform_choice import with_platform
 from swarmlab.laboratory.ab.regression import is_later_version
 from swarmlab.laboratory.ab.trial import TrialPlan
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.measures import ESTIMATES, parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
 from swarmlab.laboratory.experiment.platforms.profiles import (
     DOCKER,
@@ -142,6 +142,8 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
         confidence=request.confidence or 0.95,
         aim=_choose_usual_aim(arms, traits),
     )
+    if setting.metrics and (skipped := [name for name in rules.named_metrics if name in ESTIMATES]):
+        raise ConflictingSettings(f"{skipped[0]} is both judged and skipped as an estimate, wanted: one of the two")
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
     is_explicit, has_moves = bool(request.metrics or request.gates), any(own.moves_tasks for own in traits)
     setting = with_platform(

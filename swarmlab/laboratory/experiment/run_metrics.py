@@ -28,6 +28,8 @@ from swarmlab.plugin.hosting.validation import read_aim
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
+#: Seconds from which the time of the estimates is worth a hint.
+SLOW_ESTIMATES = 2.0
 #: Number of samples of a run.
 SAMPLE_COUNT = 300
 #: Maximum number of nodes in the heat map.
@@ -355,7 +357,7 @@ class RunMetrics:
             wanted.remove("inflation")
         if fullest is None or result.done < 1 or not wanted:
             return result
-        twin = self._host.clone()
+        twin, before = self._host.clone(), time.perf_counter() - self._begun
         twin.caller.strict = twin.is_estimate = True
         repacking = PackingEstimate(fullest, now, twin, derived_rng(run.decision_seed, "repacking"))
         metrics, errors = dict(result.metrics), {}
@@ -365,6 +367,7 @@ class RunMetrics:
             except api.PluginError as error:
                 errors[name] = f"{name} is empty: its estimate overfills the cluster, and failed there: {error}"
         metrics["run_seconds"] = time.perf_counter() - self._begun
+        result = replace(result, has_slow_estimates=metrics["run_seconds"] - before > max(before, SLOW_ESTIMATES))
         return replace(result, metrics=metrics, notes=(*result.notes, *errors.values()), failed_estimates=(*errors,))
 
     def result(

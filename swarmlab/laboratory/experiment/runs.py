@@ -308,6 +308,14 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     aims: ArmAims | None = None
     #: Estimates that have failed. The notes say why.
     failed_estimates: tuple[str, ...] = ()
+    #: Whether the estimates took most of a long run. That depends on the machine, so it is no note.
+    has_slow_estimates: bool = False
+
+
+def advise_on_estimates(results: Sequence[RunResult], remedy: str = "--skip-estimates") -> str:
+    """Return how to skip the estimates if they have slowed a run down; otherwise nothing."""
+    is_slow = any(result.has_slow_estimates for result in results)
+    return f"compaction and inflation took most of a run's time; {remedy} leaves them out" if is_slow else ""
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):
@@ -447,4 +455,4 @@ def _list_names(
 def _short(strategy: str) -> str:
     """Return `Mine` for `./mine.py:Mine`, and `mine` for `./mine.py`."""
     path, _, name = strategy.partition(":")
-    return name or (Path(path).stem if path.endswith(".py") else path)
+    return name or (Path(path).stem if path.endswith(".py") or "/" in path else path)

@@ -7,7 +7,6 @@ the commit's requirements. So the arms differ only in the compared code.
 
 import hashlib
 import json
-import os
 import shutil
 import site
 import subprocess
@@ -24,9 +23,10 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.edges.directories import find_cache
 from swarmlab.framework.process.function_process import FunctionProcess
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
-from swarmlab.plugin.hosting.loading import GROUP, is_file, split_spec
+from swarmlab.plugin.hosting.loading import GROUP, is_file, split_member
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 
 #: Program that the other version's interpreter runs.
@@ -83,13 +83,13 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
     def _file_at_commit(self, spec: str) -> str:
         if not is_file(spec):
             return spec
-        path, name = split_spec(spec)
+        path, name = split_member(spec)
         file = Path(self.folder) / path
         if Path(path).is_absolute() and self.checkout is not None:
             file = self.checkout.to_tree(file.parent) / file.name
             if not file.is_relative_to(self.checkout.tree):
                 return spec
-        if not file.is_file() or (self.checkout and self.checkout.to_tree(file) != file.resolve()):  # It is untracked.
+        if not file.exists() or (self.checkout and self.checkout.to_tree(file) != file.resolve()):  # It is untracked.
             raise api.NotFound(f"file {path} does not exist at {self.ref}")
         return f"{file}:{name}" if name else str(file)
 
@@ -108,7 +108,7 @@ def check_out(ref: str, say: Callable[[str], None], *, has_working_copy: bool = 
     """
     commit = _git("rev-parse", "--verify", "--quiet", f"{ref}^{{commit}}", wanted=f"a commit, tag or branch {ref!r}")
     below = _git("rev-parse", "--show-prefix")
-    home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "versions" / commit
+    home = find_cache() / "versions" / commit
     tree = home.resolve() / "tree"
     if not tree.is_dir():
         home.mkdir(parents=True, exist_ok=True)

@@ -1,12 +1,15 @@
 """Imports the file of a strategy or plugin, and its neighbours: the modules and packages beside it.
 
 The folder is not added to `sys.path`, where a `random.py` would replace Python's, and where all files would share one
-`helper`. Instead, the modules of each load have an `__import__` and a table of modules of their own.
+`helper`. Instead, the modules of each load have an `__import__` and a table of modules of their own. Files that
+are loaded together share the modules of their package, and those that are plugins themselves.
 """
 
 import ast
 import builtins
 import importlib.util
+import os
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -19,16 +22,22 @@ import msgspec
 
 from swarmlab.api import PluginError, did_you_mean, summarize_exception
 
-_INIT = "__init__.py"
+INIT = "__init__.py"
 _CONFINED = "under `evaluate`, a file can read nothing beside it, so it must contain all its code and data"
 #: {absolute path: its last successful import}
 _IMPORTS: dict[Path, "FileImport"] = {}
 #: {absolute path: the `FileImport.sources` to import it with}, within `use_source`.
 _PINNED: dict[Path, dict[str, bytes]] = {}
+#: {absolute path: (its module, the load that has executed it)} for the files that are loaded together.
+_shared: dict[Path, tuple[ModuleType, "FileImport"]] = {}
+_PREFIX = "swarmlab_file_"
+_PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\bStrategy\)")
 
 
 class FileImport:
     """One load of a file. Neighbours have dotted names that are relative to its folder, which has the name "".
+
+    If the code needs its package, that folder is the one above the package, and the package is imported first.
 
     `shares`: if the folder is on `sys.path`, leave its modules to Python, so that a notebook has the same ones.
     """
@@ -38,13 +47,46 @@ class FileImport:
         self.file = Path(path).absolute()
         #: {path within the folder: content}. No bytecode is cached: that misses a change within one second.
         self.sources = _PINNED.get(self.file, {})
-        self._prefix = f"swarmlab_file_{self.file.stem}"
+        self._prefix, self._shared = _PREFIX + self.file.stem, _shared
         self._builtins = {**vars(builtins), "__import__": self._import}
+        #: The folder, the file's path within it, and the name of the top-level package if that is imported.
+        self._folder, self.entry, self._package = self.file.parent, self.file.name, ""
         #: {first word of an absolute import: whether it means a neighbour}. The last load may have changed `sys.path`.
+        self._is_own: dict[str, bool] = {}
         last = _IMPORTS[self.file]._is_own if self.file in _IMPORTS else {}
-        self._is_own: dict[str, bool] = {name: True for name in last if last[name] and self._find(name)}
-        self.module = self._create_module(self._prefix, self.file)
-        self._modules = {"": ModuleType(self._prefix), "" if self.file.name == _INIT else self.file.stem: self.module}
+        self._enter_package()
+        self._is_own |= {name: True for name in last if last[name] and self._find(name)}
+        self._modules = {} if self.entry == INIT else {"": ModuleType(self._prefix)}
+        self._name = self.entry.removesuffix(INIT).removesuffix(".py").strip("/").replace("/", ".")
+
+    def _enter_package(self) -> None:
+        """Move the folder above the file's package if the code imports that, reaches into it, or reads resources."""
+        top = self.file.parent
+        while top.name and (top.parent / INIT).is_file() and top.parent.name.isidentifier():
+            top = top.parent
+        if self.entry in self.sources or not (top.name.isidentifier() and self.file.stem.isidentifier()):
+            return
+        if not self.sources:  # Otherwise this repeats such a load.
+            names = {top.name} if self.entry == INIT or not self._find(top.name) else set()
+            is_regular = (top / INIT).is_file()
+            imports = self._read_imports()
+            is_named = any(not level and name.partition(".")[0] in names for name, level in imports)
+            reaches = (
+                level > 1 or (name.isidentifier() and not self._find(name))
+                if level
+                else name.startswith(("importlib", "pkgutil"))
+                for name, level in imports
+            )
+            if not (is_named or (is_regular and any(reaches))):
+                return
+            self.sources.clear()
+        self._folder, self.entry, self._package = top.parent, self.file.relative_to(top.parent).as_posix(), top.name
+        self._is_own = {top.name: not _is_installed(top.name, top.parent, shares=self._shares, is_package=True)}
+
+    @property
+    def module(self) -> ModuleType:
+        """The module of the file, after `run`."""
+        return self._modules[self._name]
 
     @property
     def neighbours(self) -> dict[ModuleType, str]:
@@ -53,24 +95,33 @@ class FileImport:
 
     def read_sources(self) -> dict[Path, bytes]:
         """Read the file and all neighbours that import statements reach, so that a later import gets this version."""
-        files = [self.file.name]
+        self._read_imports()
+        return {self._folder / file: source for file, source in self.sources.items()}
+
+    def _read_imports(self) -> list[tuple[str, int]]:
+        """Read those files, and return their `_list_imports`."""
+        packages = (self._find(".".join(folder.parts)) for folder in Path(self.entry).parents)
+        files, imports = [self.entry, *filter(None, packages)], []
         for file in files:
             try:
                 tree = ast.parse(self._read(file))
             except (OSError, SyntaxError, ValueError):
                 continue  # Its import reports the error, if it is ever imported.
             for name, level in _list_imports(tree):
+                imports.append((name, level))
                 parts = (self._resolve(name, Path(file).parent.parts, level) or "").split(".")
                 found = (self._find(".".join(parts[: end + 1])) for end in range(len(parts)))
                 files += [one for one in found if one and one not in files]
-        return {self.file.parent / file: source for file, source in self.sources.items()}
+        return imports
 
     def run(self) -> None:
         """Execute the file. If it raises, `sys.modules` keeps the previous load."""
         self.read_sources()
         before = self._pop_registered()
+        if self.file in self._shared and self._shared[self.file][1].file == self.file:
+            del self._shared[self.file]  # A file that is given twice is executed twice.
         try:
-            self._execute(self.module, self.file.name)
+            self._load(self._name)
         except BaseException:
             self._pop_registered()
             sys.modules.update(before)
@@ -83,10 +134,14 @@ class FileImport:
         name = error.name if isinstance(error, ImportError) else getattr(getattr(error, "obj", None), "__name__", "")
         if name and self._is_own.get(name) is False and self._find(name):
             return f"; the installed module {name} hides {self._find(name)} beside the file, so rename that"
+        if isinstance(error, ModuleNotFoundError) and _CONFINED not in str(error):
+            return f"; install it with {sys.executable} -m pip, put it beside the file, or set PYTHONPATH"
+        if isinstance(error, ImportError) and "relative import" in str(error):
+            return f"; check the name, and give each directory of the package an {INIT}"
         return ""
 
     def _pop_registered(self) -> dict[str, ModuleType]:
-        start = f"{self._prefix}."
+        start = f"{self._prefix}.", *([f"{self._package}."] if self._is_own.get(self._package) else [])
         return {name: sys.modules.pop(name) for name in list(sys.modules) if f"{name}.".startswith(start)}
 
     def _import(
@@ -115,21 +170,20 @@ class FileImport:
         if level:
             own = ".".join((*package[: len(package) + 1 - level], name)).strip(".")
             return own if level <= len(package) + 1 and (not own or self._find(own)) else None
-        first, _, rest = name.partition(".")
-        is_folder = self.file.name == _INIT and first == self.file.parent.name
+        first, beside = name.partition(".")[0], Path(self.entry).parent.parts
+        if first == self._package or not self._find(".".join((*beside, first))):
+            beside = ()
         if first not in self._is_own:
-            folder = self.file.parents[is_folder]
-            self._is_own[first] = bool(is_folder or self._find(first)) and not _is_installed(
-                first, folder, shares=self._shares
-            )
-        return (rest if is_folder else name) if self._is_own[first] else None
+            folder, exists = self._folder.joinpath(*beside), bool(beside or self._find(first))
+            self._is_own[first] = exists and not _is_installed(first, folder, shares=self._shares)
+        return ".".join((*beside, name)) if self._is_own[first] else None
 
     def _find(self, name: str) -> str:
         """Return the path of a neighbour within the folder; empty if there is none."""
         if not name:
             return ""
-        base, folder = name.replace(".", "/"), self.file.parent
-        files = (f"{base}/{_INIT}", f"{base}.py")
+        base, folder = name.replace(".", "/"), self._folder
+        files = (f"{base}/{INIT}", f"{base}.py")
         found = [one for one in files if one in self.sources] or [one for one in files if (folder / one).is_file()]
         if not found and (folder / base).is_dir() and any((folder / base).rglob("*.py")):
             self.sources[files[0]] = b""  # A package needs no such file.
@@ -138,30 +192,50 @@ class FileImport:
 
     def _read(self, file: str) -> bytes:
         if file not in self.sources:
-            self.sources[file] = (self.file.parent / file).read_bytes()
+            self.sources[file] = (self._folder / file).read_bytes()
         return self.sources[file]
 
     def _load(self, name: str) -> ModuleType:
         if name in self._modules:
             return self._modules[name]
+        is_top = name == self._name and not self._package
         package, _, member = name.rpartition(".")
-        parent = self._load(package)
+        parent = None if is_top else self._load(package)
         if name in self._modules:  # Its package has imported it.
             return self._modules[name]
-        if not (file := self._find(name)):
+        # `importlib` finds a package only in `sys.modules`.
+        is_public = name.partition(".")[0] == self._package and self._is_own.get(self._package)
+        if not (file := self.entry if name == self._name else self._find(name)):
+            if is_public:  # It may be a compiled module.
+                return importlib.import_module(name)
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
         try:
             self._read(file)
         except PermissionError as error:
             raise ModuleNotFoundError(f"{file} cannot be read; {_CONFINED}", name=name) from error
-        module = self._modules[name] = self._create_module(f"{self._prefix}.{name}", self.file.parent / file)
+        path, shared = self._folder / file, self._find_shared(file)
+        module = shared or self._create_module(self._prefix if is_top else f"{self._prefix}.{name}", path)
+        self._modules[name] = sys.modules[module.__name__] = module  # Dataclasses and pickle look it up there.
+        if is_public:
+            sys.modules[name] = module
         try:
-            self._execute(module, file)
+            if shared is None:
+                exec(compile(self._read(file), path, "exec", dont_inherit=True), vars(module))  # noqa: S102
         except BaseException:
             del self._modules[name]
             raise
-        setattr(parent, member, module)
+        if self._package or _PLUGIN_CODE.search(self._read(file)):
+            self._shared[path] = module, self
+        if parent is not None and not (shared and hasattr(parent, member)):
+            setattr(parent, member, module)
         return module
+
+    def _find_shared(self, file: str) -> ModuleType | None:
+        """Return the module that another load has made of the same version of the code."""
+        module, other = self._shared.get(self._folder / file, (None, self))
+        theirs = {other._folder / name: source for name, source in other.sources.items()}
+        is_same = all(theirs.get(self._folder / name, source) == source for name, source in self.sources.items())
+        return module if is_same else None
 
     def _create_module(self, name: str, file: Path) -> ModuleType:
         spec = importlib.util.spec_from_file_location(name, file)
@@ -169,10 +243,6 @@ class FileImport:
         module = importlib.util.module_from_spec(spec)
         vars(module)["__builtins__"] = self._builtins
         return module
-
-    def _execute(self, module: ModuleType, file: str) -> None:
-        sys.modules[module.__name__] = module  # Dataclasses and pickle look their module up here.
-        exec(compile(self._read(file), self.file.parent / file, "exec", dont_inherit=True), vars(module))  # noqa: S102
 
 
 def _list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
@@ -185,10 +255,11 @@ def _list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
             yield from ((f"{node.module or ''}.{alias.name}".lstrip("."), node.level) for alias in node.names)
 
 
-def _is_installed(name: str, folder: Path, *, shares: bool) -> bool:
+def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = False) -> bool:
     """Return whether Python finds a module that comes before the one in `folder`.
 
-    One in the working directory or beside another plugin does not, although `sys.path` may have these folders.
+    One in the working directory or beside another plugin does not, although `sys.path` may have these folders. Nor
+    does the file's own package, until Python has imported it.
     """
     if name == "swarmlab" or name in sys.stdlib_module_names:
         return True
@@ -196,6 +267,10 @@ def _is_installed(name: str, folder: Path, *, shares: bool) -> bool:
     if spec is None:
         return name in sys.modules
     home = Path(next(iter(spec.submodule_search_locations or ()), spec.origin or "/")).parent.resolve()
+    if spec.name.startswith(_PREFIX):
+        return False
+    if is_package and home == folder.resolve():
+        return shares and name in sys.modules
     if home.name.endswith("-packages"):
         return True
     if home == folder.resolve():
@@ -203,15 +278,32 @@ def _is_installed(name: str, folder: Path, *, shares: bool) -> bool:
     return home not in {Path.cwd(), *(file.parent.resolve() for file in _IMPORTS)}
 
 
+def forget_shared_modules() -> None:
+    """Let later loads execute all their modules anew."""
+    global _shared
+    _shared = {}
+
+
+def suggest_files(path: str) -> str:
+    """Return the end of a message with the modules below a package's file that have hooks or strategies, if any."""
+    folder = Path(path).parent
+    files = (one for depth in range(3) for one in sorted(folder.glob("[!.]*/" * depth + "*.py")) if one != Path(path))
+    readable = (one for one in files if one.is_file() and os.access(one, os.R_OK)) if path.endswith(INIT) else ()
+    found = [str(one) for one in readable if _PLUGIN_CODE.search(one.read_bytes())]
+    return f", or name a module: {', '.join(found[:3])}" if found else ""
+
+
 def import_file(path: str) -> ModuleType:
     """Import a file and return its module. Raises PluginError."""
     file = Path(path)
     if not file.is_file():
         folder = file.parent
+        if file.name == INIT and folder.is_dir():
+            raise PluginError(str(folder), "", f"is no package; add an {INIT}{suggest_files(path)}")
         near = get_close_matches(file.name, sorted(p.name for p in folder.glob("*.py")), n=3) if folder.is_dir() else []
         raise PluginError(path, "", f"there is no such file{did_you_mean([str(folder / name) for name in near])}")
     if file.suffix != ".py":
-        raise PluginError(path, "", "is not a Python file")
+        raise PluginError(path, "", "is not a Python file, wanted: a name that ends in .py, or a package directory")
     load = FileImport(path)
     try:
         load.run()

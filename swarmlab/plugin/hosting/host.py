@@ -33,6 +33,7 @@ from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
 from swarmlab.plugin.hosting.loading import (
     Catalog,
     PluginLoader,
+    begin_loading,
     is_file,
     load_installed,
     load_plugins,
@@ -187,6 +188,8 @@ class Host(HookCalls):
             PluginError: One cannot be loaded or is not valid, or `mover` and `strategy` have opposite aims.
         """
         catalog = load_installed(watch if isinstance(watch, PluginLoader) else None) if catalog is None else catalog
+        if any(isinstance(spec, str) and is_file(spec) for spec in (strategy, mover, queue, *plugins)):
+            begin_loading(catalog)
         named = None if strategy is None else load_strategy_class(strategy, catalog)
         loaded, files, queue = load_plugins(plugins, queue, catalog)
         strategy = strategy or _choose_strategy(loaded)

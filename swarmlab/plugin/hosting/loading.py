@@ -16,7 +16,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
-from swarmlab.plugin.hosting.file_import import import_file
+from swarmlab.plugin.hosting.file_import import INIT, forget_shared_modules, import_file, suggest_files
 from swarmlab.plugin.hosting.hook_implementations import (
     CALLED_HOOKS,
     call_registration_hook,
@@ -110,6 +110,9 @@ def has_other_packages() -> bool:
 class PluginLoader(Protocol):
     """Port that loads strategies and plugins which do not ship with swarmlab, into a process of their own."""
 
+    def begin_loading(self) -> None:
+        """As the function `begin_loading`."""
+
     def load_strategy(self, spec: str) -> tuple[type[Strategy], str]:
         """As `load_strategy_class`."""
 
@@ -195,7 +198,7 @@ def load_installed(loader: PluginLoader | None = None, *, shipped: bool = False)
             continue
         try:
             read = _read_shipped_offers if ships else _read_offers
-            catalog = _joined(catalog, point.value, read(point.value, point.load()))
+            catalog = _joined(catalog, point.value, read(point.value, point.load(), point.name))
         except PluginError as error:
             broken[called] = str(error)
         except Exception as error:
@@ -231,7 +234,19 @@ def build_catalog(modules: Mapping[str, Any], broken: Mapping[str, str] | None =
 _ModuleOffers = tuple[list[tuple[str, Any]], list[tuple[str, Any]]]
 
 
-def _read_offers(origin: str, module: Any) -> _ModuleOffers:
+def _read_offers(origin: str, module: Any, entry_point: str = "") -> _ModuleOffers:
+    """Return what a module registers. Without such hooks, an entry point offers its own strategies and hooks."""
+    if isinstance(module, type) and issubclass(module, Strategy):
+        return [(validate_strategy_class(module, origin).name, module)], []
+    if entry_point and not any(hook.startswith("swarmlab_register_") for hook in hooks_of(module)):
+        members = vars(module).values() if isinstance(module, ModuleType) else ()
+        classes = [one for one in members if isinstance(one, type) and issubclass(one, Strategy)]
+        package = origin.replace(":", ".").partition(".")[0]
+        own = {one.name: one for one in classes if vars(one).get("name") and one.__module__.split(".")[0] == package}
+        if not own:
+            require_hooks(module, origin)
+        named = [(name, validate_strategy_class(one, origin)) for name, one in own.items()]
+        return named, [(entry_point, module)] if hooks_of(module) or not own else []
     manager = create_manager({origin: module})
     strategies = [
         (name or validate_strategy_class(offer, origin).name, offer)
@@ -303,14 +318,28 @@ def _allowed(point: str, distribution: str) -> bool:
 
 
 def is_file(spec: str) -> bool:
-    """Return whether `spec` is the path of a file, with or without a class, and not a name."""
+    """Return whether `spec` is the path of a file or package, with or without a class, and not a name."""
     return spec.partition(":")[0].endswith(".py") or "/" in spec
 
 
+def split_member(spec: str) -> tuple[str, str]:
+    """Return the path and the member of "./file.py:member" or "./package:member"."""
+    path, _, member = spec.rpartition(":")
+    return (path, member) if ".py:" in spec or ("/" in path and member.isidentifier()) else (spec, "")
+
+
 def split_spec(spec: str) -> tuple[str, str]:
-    """Return the path and the member of "./file.py:member"."""
-    path, _, name = spec.rpartition(":") if ".py:" in spec else (spec, "", "")
-    return path, name
+    """Return `split_member`, with the file of a package in place of its directory."""
+    path, member = split_member(spec)
+    return f"{path.rstrip('/')}/{INIT}" if "/" in path and os.path.isdir(path) else path, member  # noqa: PTH112
+
+
+def begin_loading(catalog: Catalog) -> None:
+    """Begin a set of files that share their modules with each other, but not with those that were loaded before."""
+    if catalog.loader is None:
+        forget_shared_modules()
+    else:
+        catalog.loader.begin_loading()
 
 
 def member_of(module: ModuleType, path: str, name: str) -> Any:
@@ -357,7 +386,9 @@ def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
             remedy = "a queue, which belongs to --queue"
         elif not seen and set(hooks_of(module)).intersection(CALLED_HOOKS):
             remedy = "none; its hooks make it a plugin, which belongs to --plugin"
-        raise PluginError(path, "", f"wanted one strategy in the file, found {remedy}")
+        raise PluginError(
+            path, "", f"wanted one strategy in the file, found {remedy}{'' if seen else suggest_files(path)}"
+        )
     return validate_strategy_class(classes[0], spec), path
 
 
@@ -365,10 +396,11 @@ def to_plugin_name(spec: str) -> str:
     """Return the name of the plugin or queue of `spec`, with which its options begin."""
     if not is_file(spec):
         return spec
-    path, member = split_spec(spec)
-    file = Path(path).absolute()
-    if file.stem == "__init__" and file.parent.name.startswith(PACKAGE_PREFIX):  # The name that it has once installed.
-        return member or file.parent.name.removeprefix(PACKAGE_PREFIX).replace("_", "-")
+    path, member = split_member(spec)
+    file = Path(os.path.abspath(path))  # noqa: PTH100 - it keeps the name of a link
+    package = file.parent.name if file.name == INIT else "" if file.suffix else file.name
+    if package.startswith(PACKAGE_PREFIX):  # The name that it has once installed.
+        return member or package.removeprefix(PACKAGE_PREFIX).replace("_", "-")
     return member or file.stem
 
 
@@ -392,6 +424,8 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
         except Exception as error:
             raise PluginError(name, "", f"its constructor raised {summarize_exception(error)}") from error
     if is_file(spec):
+        if not hooks_of(plugin) and (hint := suggest_files(split_spec(spec)[0])):
+            raise PluginError(name, "", f"implements no hook in its {INIT}; import the hooks there{hint}")
         require_hooks(plugin, name)
     return plugin, name
 
@@ -420,7 +454,7 @@ def load_plugins(plugins: Sequence[str], queue: str, catalog: Catalog) -> tuple[
     for spec in plugins:
         plugin, name = load_plugin(aliases.get(spec, spec), catalog)
         if name in loaded:
-            raise PluginError(name, "", "is given twice, wanted once")
+            raise PluginError(name, "", "is given twice, wanted once; rename one of two files with that name")
         loaded[name] = plugin
         if is_file(spec):
             files[name] = spec
@@ -478,11 +512,13 @@ def _searched() -> str:
     folders = [path or os.curdir for path in sys.path if Path(path or os.curdir).is_dir()]
     return (
         f"Searched: the entry points {GROUP!r} of the packages in {', '.join(folders)}; for a file give its path, "
-        "such as ./mine.py"
+        "such as ./mine.py, and for a module install it or set PYTHONPATH"
     )
 
 
 def list_strategy_classes(module: ModuleType) -> list[type[Strategy]]:
-    """Return the strategies that a module defines."""
-    classes = (value for value in vars(module).values() if isinstance(value, type) and issubclass(value, Strategy))
-    return [cls for cls in classes if cls.__module__ == module.__name__]
+    """Return the strategies that a module defines; if a package defines none, those from its modules."""
+    classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, Strategy)]
+    inner = [cls for cls in classes if cls.__module__.startswith(f"{module.__name__}.")]
+    is_package = hasattr(module, "__path__")
+    return [cls for cls in classes if cls.__module__ == module.__name__] or (inner if is_package else [])

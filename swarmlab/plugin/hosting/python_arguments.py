@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.plugin.hookspecs import hookimpl
 from swarmlab.plugin.hosting.hook_implementations import create_manager, hooks_of
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS, is_file, list_strategy_classes, to_plugin_name
+from swarmlab.plugin.hosting.module_names import resolve_module_name
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.plugin.strategy import Strategy
 
@@ -37,7 +38,9 @@ def to_path(given: object, argument: str) -> Path:
 def _to_spec(given: PathArgument) -> str:
     """Return a name or file. A path never means a name."""
     text = os.fspath(given)
-    return text if isinstance(given, str) or is_file(text) else f"./{text}"
+    if isinstance(given, str):
+        return resolve_module_name(text)
+    return text if is_file(text) else f"./{text}"
 
 
 def to_strategy(given: object, argument: str = "strategy", method: str = "score") -> str | type[Strategy]:

@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.loading import Catalog, is_file, load_plugin, load_strategy_class
+from swarmlab.plugin.hosting.loading import Catalog, begin_loading, is_file, load_plugin, load_strategy_class
 from swarmlab.plugin.hosting.registry import check_rebalance_strategy, create_strategy
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
@@ -77,6 +77,7 @@ def _with_current_files(host: Host, names: Collection[str]) -> Host:
             raise api.PluginError(old.name, "", f"{spec} now has the name {cls.name!r}; restart to rename it")
         return create_strategy(cls, parameters, spec)
 
+    caller.call_with_timeout(partial(begin_loading, registry.catalog), min(names), "import", caller.limits.decision)
     plugins = dict(registry.hooks.plugins)
     plugins |= {name: load(load_plugin, name, spec) for name, spec in sources.plugins.items() if name in names}
     initial = renew(registry.initial, sources.strategy, sources.parameters)

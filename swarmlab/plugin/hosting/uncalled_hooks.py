@@ -78,7 +78,7 @@ class _HookInspector:
         self._module = load.module if load else None
         self._neighbours = load.neighbours if load else {}
         self._file = load.file.resolve() if load else Path()
-        self._tree = ast.parse(load.sources[load.file.name] if load else "")
+        self._tree = ast.parse(load.sources[load.entry] if load else "")
         # A function that the file itself uses may be called through another hook.
         reads = [node for node in ast.walk(self._tree) if isinstance(getattr(node, "ctx", None), ast.Load)]
         self._used_names = {node.id for node in reads if isinstance(node, ast.Name)}

@@ -13,6 +13,7 @@ from swarmlab.cli.parser import (
     add_output,
     add_platform,
     add_preemption_cost,
+    add_skip_estimates,
     seed_count,
 )
 from swarmlab.formats.notation.errors import UsageError
@@ -89,6 +90,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.set_defaults(workload=None, baseline=None, baseline_rebalance=None, baseline_queue=None)
     add_preemption_cost(parser)
     add_move_time(parser)
+    add_skip_estimates(parser)
     add_platform(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")

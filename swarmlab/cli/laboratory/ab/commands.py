@@ -26,7 +26,7 @@ from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.experiment.backends import create_backend
-from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
 from swarmlab.laboratory.reports.report_text import list_failures
 
 if TYPE_CHECKING:
@@ -84,6 +84,10 @@ def ab(options: argparse.Namespace) -> int:
         where = f" on {name}" if len(plans) > 1 else ""
         for line in list_failures(report.for_readers(), where):
             print(f"Failed: {line}", file=sys.stderr)
+    if advice := advise_on_estimates(
+        [run for arms in _list_outcomes(trials) for own in arms.values() for run in own.values()]
+    ):
+        print_line(f"Note: {advice}", error=True)
     return _exit(sweep, report_only=bool(options.report_only or plans[0].missing))
 
 

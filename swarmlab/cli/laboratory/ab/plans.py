@@ -88,7 +88,7 @@ def _to_request(options: argparse.Namespace, swept: SweptWorkload) -> TrialReque
             move_time=api.Duration(options.move_time or 0),
             platform=options.platform or "",
             limits=limits_of(options),
-            metrics=() if is_for_programs or is_named else WITHOUT_ESTIMATES,
+            metrics=() if (is_for_programs or is_named) and not options.skip_estimates else WITHOUT_ESTIMATES,
         ),
         metrics=tuple(options.metric),
         gates=tuple(options.gate),

@@ -38,7 +38,7 @@ def scheduler(options: argparse.Namespace) -> None:
     if (
         options.own_process
         and not options.all_hooks
-        and not any(".py" in each for each in (options.strategy or "", *options.plugin))
+        and not any(".py" in each or "/" in each for each in (options.strategy or "", *options.plugin))
     ):
         raise UsageError(
             "--own-process needs --all-hooks or a --strategy or --plugin from a file; what ships runs inside"

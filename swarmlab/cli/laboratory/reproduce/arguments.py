@@ -18,7 +18,7 @@ def openb_arguments(parser: Parser) -> None:
         Exit.ERROR: "failure, or a mean is more than 0.3 points off (other lists: 0.4), or the order differs"
     }
     parser.value("--policies", "NAME,NAME", "policies to run (default: all six)")
-    parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
+    parser.many("--strategy", "NAME|FILE:CLASS", "also run this strategy; may be repeated")
     parser.value("--seeds", "N", "number of seeds for each policy (default 10)", whole_number(1, 100_000))
     parser.value(
         "--at",
@@ -57,7 +57,7 @@ def bounds_arguments(parser: Parser) -> None:
     The last two read public traces from the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a strategy lets tasks wait"}
-    parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
+    parser.many("--strategy", "NAME|FILE:CLASS", "also run this strategy; may be repeated")
     parser.value("--tasks", "NAME,NAME", "tasks to run (default: all three)")
     parser.switch("--held-out", "use the other half of the instances, which no search should see")
     parser.value("--seeds", "N", "number of instances of each task (default 2)", whole_number(1, 100_000))
@@ -76,7 +76,7 @@ def frontier_arguments(parser: Parser) -> None:
     The public data are read from the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a strategy lets tasks of azure or binpacking wait"}
-    parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
+    parser.many("--strategy", "NAME|FILE:CLASS", "also run this strategy; may be repeated")
     parser.value("--tasks", "NAME,NAME", "tasks to run (default: all three)")
     parser.value("--seeds", "N", "number of instances of each task (default: 10, 20 and 5)", whole_number(1, 100_000))
     parser.value("--html", "FILE", "write a page with the table and the picture to this file")

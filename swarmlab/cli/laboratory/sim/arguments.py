@@ -14,6 +14,7 @@ from swarmlab.cli.parser import (
     add_platform,
     add_preemption_cost,
     add_results,
+    add_skip_estimates,
 )
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count, positive, span
@@ -43,6 +44,7 @@ def run_arguments(parser: Parser) -> None:
     )
     add_preemption_cost(parser)
     add_move_time(parser)
+    add_skip_estimates(parser)
     add_platform(parser)
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)

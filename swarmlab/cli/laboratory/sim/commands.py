@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
-    from swarmlab.laboratory.experiment.runs import fill_seed
+    from swarmlab.laboratory.experiment.runs import advise_on_estimates, fill_seed
 
     log = output_file("--log", options.log)
     for flag in "workload", "scenario", "cluster":
@@ -72,6 +72,8 @@ def run(options: argparse.Namespace) -> int:
     shown = set(results[0].held_back.to_notes()) if options.output in ("table", "wide") else ()
     for note in (note for note in results[0].notes if note not in shown):
         print_line(f"Note: {note}", error=True)
+    if advice := advise_on_estimates(results[:1]):
+        print_line(f"Note: {advice}", error=True)
     if results[0].done < 1:
         print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)
         return Exit.INTERRUPTED
@@ -114,9 +116,9 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
     from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
 
     # The estimates fill the cluster through the user's code, again and again.
-    has_files = any(".py" in spec for spec in (options.strategy or "", *options.plugin))
+    has_files = any(".py" in spec or "/" in spec for spec in (options.strategy or "", *options.plugin))
     is_for_programs = options.results or options.output not in ("table", "wide")
-    metrics = WITHOUT_ESTIMATES if has_files and not is_for_programs else ()
+    metrics = WITHOUT_ESTIMATES if options.skip_estimates or (has_files and not is_for_programs) else ()
     setting = call_with_flags(
         Run,
         options,

@@ -208,6 +208,9 @@ class PluginProcess:
             broken=found.broken,
         )
 
+    def begin_loading(self) -> None:
+        self._call_server("begin_loading", (), "plugins", None)
+
     def is_strategy(self, spec: str) -> bool:
         found: bool = self._call_server("is_strategy", (spec,), spec, bool)
         return found

@@ -39,7 +39,7 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.file_import import use_source
+from swarmlab.plugin.hosting.file_import import forget_shared_modules, use_source
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
@@ -318,6 +318,9 @@ class PluginServer(PluginConnection):
             usage=inspect_hooks(plugin, spec if used else ""),
             real_inputs=find_real_inputs(plugin),
         )
+
+    def begin_loading(self) -> None:
+        forget_shared_modules()
 
     def is_strategy(self, spec: str) -> bool:
         return is_strategy(spec, self._installed)

@@ -1,0 +1,41 @@
+"""`compaction` and `inflation` can be skipped, and a run that they slow down says how."""
+
+import itertools
+from types import SimpleNamespace
+
+import pytest
+from command_line import run_command
+
+from swarmlab.laboratory import compare, run_workload
+from swarmlab.laboratory.experiment import run_metrics
+
+SMALL = ("poisson:tasks=2", "2x4cpu/16GiB")
+AB = ["ab", "--candidate=binpack", "--seeds=2", "--jobs=1"]
+
+
+@pytest.fixture(autouse=True)
+def _slow_estimates(monkeypatch):
+    """Each step takes longer than all before it."""
+    monkeypatch.setattr(run_metrics, "time", SimpleNamespace(perf_counter=(9.0**n for n in itertools.count()).__next__))
+    monkeypatch.setattr(run_metrics, "SLOW_ESTIMATES", 2)
+
+
+@pytest.mark.parametrize("skips", [False, True])
+@pytest.mark.parametrize("words", [["sim", "run"], AB])
+def test_commands(words, skips):
+    done = run_command(
+        [*words, "--workload", SMALL[0], "--cluster", SMALL[1], "-o", "json", *["--skip-estimates"] * skips]
+    )
+    assert '"packing"' in done.out
+    assert ['"inflation"' in done.out, "--skip-estimates leaves them out" in done.err] == [not skips] * 2
+
+
+@pytest.mark.parametrize("skips", [False, True])
+def test_python(skips, caplog):
+    assert ("compaction" in run_workload(*SMALL, skip_estimates=skips).metrics) != skips
+    assert ("compaction" in compare(*SMALL, candidate="binpack", seeds=1, skip_estimates=skips).runs[0]) != skips
+    assert caplog.text.count("skip_estimates=True") == (0 if skips else 2)
+
+
+def test_a_judged_estimate_cannot_be_skipped():
+    assert "both judged and skipped" in run_command([*AB, "--metric=inflation", "--skip-estimates"]).err
