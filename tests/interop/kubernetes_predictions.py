@@ -8,8 +8,10 @@ import random
 import re
 import shlex
 import subprocess
+import sys
 import time
 from collections import Counter
+from pathlib import Path
 
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
@@ -60,8 +62,9 @@ def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dic
     report = swarmlab(environment, "ab", f"--workload={export}", "--candidate=rebalance", "--seeds=6", "--jobs=1")
     assert "verdict: better" in report, report
     predicted = {name: int(count) for name, count in re.findall(r"(n\d) (\d+)", re.search("at the end: .*", report)[0])}
-    with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])):
-        loop = re.search(r"(?s)for d in .*done\n", report)[0]
+    with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])) as attach:
+        environment = attach.environment | {"PATH": f"{Path(sys.executable).parent}:{environment['PATH']}"}
+        loop = re.search(r"(?s)swarmlab rebalance pause.*resume\n", report)[0]
         subprocess.run(["sh", "-e"], input=loop, env=environment, text=True, check=True, stdout=subprocess.DEVNULL)
         found = _count_when_quiet(plane)
     print(f"  predicted {[*predicted.values()]}, got {[found[name] for name in predicted]}")

@@ -53,8 +53,8 @@ _WAITS_FOR_DATA = (
     "under Docker."
 )
 _ROLLOUTS = (
-    "Type the loop while attach runs. It adds the scheduling gate to these Deployments, and so replaces their pods "
-    "once. Keep its order: a single replica stays where its rollout puts it."
+    "Type the other lines while attach runs. The loop adds the scheduling gate to these Deployments, and so replaces "
+    "their pods once. Keep its order: a single replica stays where its rollout puts it."
 )
 _GATE_PATCH = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [{"name": GATE}]}}}})
 _DOCKER_KEEPS = (
@@ -168,7 +168,7 @@ def write_commands(
             lines = (*(shlex.join(["docker", "pull", image]) for image in origin.unread_images), *lines)
             needs.insert(0, _PULLS)
         if lines and cluster == KUBERNETES and origin.opt_ins:
-            lines += _write_opt_in(origin.opt_ins)
+            lines += _write_opt_in(origin.opt_ins, pauses=live.mode == AUTO)
         found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
     return found
 
@@ -263,15 +263,19 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
     return commands, [*needs, _ROLLOUTS if origin.opt_ins else _OPT_IN]
 
 
-def _write_opt_in(deployments: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the lines of a shell loop that rolls out one Deployment after the other."""
+def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, ...]:
+    """Return the lines of a shell loop that rolls out one Deployment after the other.
+
+    `pauses`: no pod moves meanwhile, since that would change the nodes of the later rollouts.
+    """
     target = '-n "${d%/*}" "deployment/${d#*/}"'
-    return (
+    loop = (
         f"for d in {shlex.join(deployments)}; do",
         f"  kubectl patch {target} -p {shlex.quote(_GATE_PATCH)}",
         f"  kubectl rollout status {target} || break",
         "done",
     )
+    return ("swarmlab rebalance pause", *loop, "swarmlab rebalance resume") if pauses else loop
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

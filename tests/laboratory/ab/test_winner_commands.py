@@ -194,8 +194,8 @@ def test_each_report_ends_with_the_command():
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
-    lines = [line.removeprefix("    ") for line in done.lines[-6:-1]]
-    assert lines[:2] == [command, "for d in default/web; do"]
+    lines = [line.removeprefix("    ") for line in done.lines[-8:-1]]
+    assert lines[:3] == [command, "swarmlab rebalance pause", "for d in default/web; do"]
     block = "\n".join(lines)
     assert parse(command).shared == [folder]
     assert f"````sh\n{block}\n````" in Path("report.markdown").read_text()
