@@ -321,7 +321,7 @@ def add_platform(parser: Parser) -> None:
     parser.value(
         "--platform",
         ("docker", "kubernetes", "swarmlab"),
-        "platform whose rules are simulated (default: that of the workload)",
+        "rules for failover and moves; in ab, also who places tasks (default: those of the workload)",
     )
 
 

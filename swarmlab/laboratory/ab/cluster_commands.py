@@ -27,7 +27,8 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
 )
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.experiment.simulate import open_host
-from swarmlab.laboratory.traces.trace import Trace, is_global
+from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
+from swarmlab.laboratory.traces.trace import Trace, is_global, join_names
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
 from swarmlab.plugin.hosting.loading import load_installed, queue_specs
@@ -81,6 +82,8 @@ class WorkloadOrigin(NamedTuple):
     opt_ins: tuple[str, ...] = ()
     #: The images of a swarm whose volumes could not be looked up.
     unread_images: tuple[str, ...] = ()
+    #: The running workloads that should not opt in.
+    staying_out: tuple[str, ...] = ()
 
 
 class _LiveArm(NamedTuple):
@@ -107,6 +110,7 @@ def find_origin(trace: Trace, platform: str = "") -> WorkloadOrigin:
         has_usage=trace.usage is not None,
         lacks_default_spread=KUBERNETES in clusters and _lacks_default_spread(trace),
         local_data=tuple(_list_local_data(trace)),
+        staying_out=tuple(kind.name for kind in trace.kinds if read_lifecycle(kind.labels).stays_out),
         opt_ins=tuple(list_opt_ins(trace)),
         unread_images=tuple(trace.about.get("unread_images", ())),
     )
@@ -260,6 +264,8 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
             f"Kubernetes may not deliver this result; --platform {KUBE.name} --baseline {KUBE.baseline} predicts the "
             "gain over kube-scheduler."
         )
+    if origin.staying_out:
+        needs.append(f"Do not opt in {join_names(origin.staying_out)}: a rollout may lose data or cause downtime.")
     return commands, [*needs, _ROLLOUTS if origin.opt_ins else _OPT_IN]
 
 
@@ -275,7 +281,7 @@ def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, .
         f"  kubectl rollout status {target} || break",
         "done",
     )
-    return ("swarmlab rebalance pause", *loop, "swarmlab rebalance resume") if pauses else loop
+    return ("swarmlab rebalance pause --kube", *loop, "swarmlab rebalance resume --kube") if pauses else loop
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

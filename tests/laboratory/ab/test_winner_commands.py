@@ -195,7 +195,7 @@ def test_each_report_ends_with_the_command():
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
     lines = [line.removeprefix("    ") for line in done.lines[-8:-1]]
-    assert lines[:3] == [command, "swarmlab rebalance pause", "for d in default/web; do"]
+    assert lines[:3] == [command, "swarmlab rebalance pause --kube", "for d in default/web; do"]
     block = "\n".join(lines)
     assert parse(command).shared == [folder]
     assert f"````sh\n{block}\n````" in Path("report.markdown").read_text()
@@ -274,9 +274,11 @@ def test_a_verdict_same_says_why():
     ("verdicts", "winners"), [("worse better", {1: "second"}), ("worse worse", {0: "baseline"}), ("worse same", {})]
 )
 def test_the_baseline_wins_only_against_all_candidates(verdicts, winners):
-    comparisons = [SimpleNamespace(verdict=each, gates=()) for each in verdicts.split()]
-    plan = SimpleNamespace(arms=["baseline", "first", "second"])
-    assert _find_winners(SimpleNamespace(plan=plan, comparisons=comparisons)) == winners
+    comparisons = [SimpleNamespace(verdict=each, gates=(), baseline="baseline") for each in verdicts.split()]
+    arms = [Arm(name=name, strategy="") for name in ("baseline", "first", "second")]
+    plan = SimpleNamespace(baselines=arms[:1], candidates=arms[1:])
+    found = _find_winners(SimpleNamespace(plan=plan, comparisons=comparisons))
+    assert {place: arm.name for place, arm in found.items()} == winners
 
 
 @pytest.mark.quick

@@ -132,6 +132,24 @@ def test_opting_in_places_single_replicas_again():
     assert play(strategy="rebalance")[0] == [5, 1]
 
 
+@pytest.mark.parametrize(
+    ("volume", "rollout", "opts_in"),
+    [
+        ({"configMap": {}}, "RollingUpdate", True),
+        ({"configMap": {}}, "Recreate", False),
+        ({"emptyDir": {}}, "RollingUpdate", False),
+        ({"hostPath": {"path": "/srv"}}, "RollingUpdate", False),
+        ({"nfs": {"server": "nas", "path": "/"}}, "RollingUpdate", False),
+    ],
+)
+def test_no_rollout_loses_data_or_stops_first(volume, rollout, opts_in):
+    pod, owner = to_pod("web-1", "a"), deployment("web")
+    pod["spec"]["volumes"], owner["spec"]["strategy"] = [{"name": "data", **volume}], {"type": rollout}
+    pod["spec"]["containers"][0]["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
+    write_inventory("app.json", to_node("a"), pod, owner)
+    assert bool(list_opt_ins(open_trace("app.json"))) == opts_in
+
+
 def test_a_deployment_with_the_gate_needs_no_rollout():
     write_inventory("app.json", to_node("a"), to_pod("web-1", "a"), deployment("web", gated=True))
     assert not list_opt_ins(open_trace("app.json"))

@@ -18,7 +18,7 @@ from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A topology key whose one domain has all nodes that can run a pod.
 _WHOLE_CLUSTER = "kubernetes.io/os"
-_STAYS_OUT = "it has no scheduling gate, and is not among the Deployments that opt in"
+_STAYS_OUT = "it has no scheduling gate, and the rollout to add one may lose data or cause downtime"
 
 
 def with_pod_rules(trace: Trace, *, needs_opt_in: bool) -> Trace:

@@ -7,7 +7,7 @@ import msgspec
 
 from swarmlab.formats.kubernetes.controllers import TEMPLATE_HASH
 from swarmlab.formats.kubernetes.objects import ObjectMeta, Pod, Taint
-from swarmlab.formats.kubernetes.pod_mounts import to_mounts
+from swarmlab.formats.kubernetes.pod_terms import to_pod_rules
 from swarmlab.formats.kubernetes.protections import (
     find_budget_protection,
     find_misplaced_label,
@@ -16,8 +16,6 @@ from swarmlab.formats.kubernetes.protections import (
 from swarmlab.formats.kubernetes.staying_pods import (
     GATE,
     SCHEDULER_NAME,
-    find_eviction_ban,
-    find_objection,
     find_veto,
     read_allowed,
 )
@@ -25,7 +23,10 @@ from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, Kuber
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable
 from swarmlab.laboratory.traces.pod_lifecycle import DEFAULT_TOLERATION_SECONDS, PodLifecycle
+from swarmlab.laboratory.traces.trace import TaskKind
+from swarmlab.plugin import MoveRules
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES
+from swarmlab.scheduling.facts.mounts import find_mounted_data
 
 _UNREACHABLE = Taint(key="node.kubernetes.io/unreachable", effect="NoExecute")
 _ON_MANY_NODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
@@ -49,7 +50,7 @@ class LifecycleReader:
         for budget in objects.budgets:
             self._budgets[budget.metadata.namespace].append(budget)
 
-    def read(self, pod: Pod, *, is_running: bool) -> PodLifecycle:
+    def read(self, pod: Pod, kind: TaskKind, *, is_running: bool) -> PodLifecycle:
         """Return the lifecycle of a replica. `is_running`: it is from a cluster, and not from a manifest."""
         namespace, claims = pod.metadata.namespace, self._list_claims(pod)
         owner = self._controllers.find_owner(pod)
@@ -57,7 +58,7 @@ class LifecycleReader:
         gates = [gate.get("name") for gate in owner.spec.template.spec.scheduling_gates] if owner else []
         is_outside = is_running and GATE not in gates and pod.spec.scheduler_name != SCHEDULER_NAME
         protection = self._find_protection(pod) if pod.owner.kind == "ReplicaSet" else ""
-        opt_in = _find_opt_in(pod) if is_outside and not (protection or (owner and owner.spec.paused)) else ""
+        opt_in = _find_opt_in(pod, kind) if is_outside and not (protection or (owner and owner.spec.paused)) else ""
         return PodLifecycle(
             toleration_seconds=None if claims else _find_toleration_seconds(pod),
             is_stateful=pod.owner.kind == "StatefulSet",
@@ -114,20 +115,14 @@ def _find_toleration_seconds(pod: Pod) -> int | None:
     return next(times, DEFAULT_TOLERATION_SECONDS)
 
 
-def _find_opt_in(pod: Pod) -> str:
-    """Return `PodLifecycle.opt_in`; nothing if a rollout to other nodes may do harm, or the system owns the pod."""
+def _find_opt_in(pod: Pod, kind: TaskKind) -> str:
+    """Return `PodLifecycle.opt_in`; nothing if the mover would protect the pod, or the system owns it."""
     namespace, suffix = pod.metadata.namespace, f"-{pod.metadata.labels.get(TEMPLATE_HASH, '')}"
     if pod.owner.kind != "ReplicaSet" or not pod.owner.name.endswith(suffix) or namespace == "kube-system":
         return ""
-    drivers = (
-        mount.volume_options.driver_config for mount in to_mounts(pod) if mount.volume_options and not mount.readonly
-    )
-    writes_to_host = any(driver and driver.options.get("o") == "bind" for driver in drivers)
-    if (
-        find_objection(pod)
-        or find_eviction_ban(pod)
-        or find_veto(pod)
-        or (writes_to_host and VOLUMES not in read_allowed(pod))
-    ):
+    has_data = kind.rules is not None and any(data.is_local for data in find_mounted_data(kind.rules.task))
+    if MoveRules.OBJECTION in kind.labels or find_veto(pod) or (has_data and VOLUMES not in read_allowed(pod)):
+        return ""
+    if to_pod_rules(pod).ports and NODE_ADDRESS not in read_allowed(pod):
         return ""
     return f"{namespace}/{pod.owner.name.removesuffix(suffix)}"
