@@ -198,7 +198,9 @@ class AttachedCluster(StackedContext):
             # A service may have no home, or one that it cannot enter.
             if config.state_dir is None or os.access(file, os.W_OK):
                 # A copy would bring a halt back after another machine has ended it.
-                files[file] = lambda view: b"" if shared.is_stored else encode_failures(view)
+                files[file] = lambda view: (
+                    b"" if shared.is_stored or (shared.exists and not config.writes_state) else encode_failures(view)
+                )
                 self._load(file, add_failures)
         saved = {file: file.read_bytes() if file.exists() else b"" for file in files}
 

@@ -38,6 +38,8 @@ STATE_FILE = "rebalancer.json"
 _BASE_FILE = "cluster-state.json"
 #: An entry that is set once anything but reports was stored. From then on, no old state file is taken over.
 _USED = "used"
+#: The entry of `_BASE_FILE` with the id of the cluster.
+_CLUSTER = "cluster"
 #: The process of a single command beside which no `attach` runs.
 _COMMAND = "command"
 
@@ -77,15 +79,22 @@ class SharedState:
         self._stored, self._core, self._clock, self._record, self._writes = stored, core, clock, record, writes
         self._file = state_dir / _BASE_FILE if state_dir is not None else None
         self._is_command = state_dir is None
-        #: Whose flags apply. A single command takes those of the running `attach`.
+        #: Whose flags apply. A single command takes those of the running `attach`, unless that is a dry run.
         self._process = _COMMAND
         if state_dir is not None:
             self._process = hashlib.sha256(repr((socket.gethostname(), state_dir.resolve())).encode()).hexdigest()[:12]
             if not (state_dir / STATE_FILE).exists():  # Otherwise its removal would count as the end of all pauses.
                 (state_dir / _BASE_FILE).unlink(missing_ok=True)
+        base, cluster = _read_base(self._file), core.view.cluster()
+        #: Empty if a proxy withholds it.
+        self._cluster = cluster.id if cluster is not None else ""
+        self._is_foreign = base.pop(_CLUSTER, "") not in ("", self._cluster) and bool(self._cluster)
+        #: What the files had at the start.
+        self._from_file: Entries = {}
         #: The entries in the cluster at the last synchronization, and the same with the changes of this process.
-        self._base = self._local = _read_base(self._file)
-        self._is_new = self._file is not None and not self._file.exists()
+        self._base: Entries = {} if self._is_foreign else base
+        self._local: Entries = self._base
+        self._is_new = self._is_foreign or (self._file is not None and not self._file.exists())
         self._is_closed = False
         #: The state in the store when `_local` was last applied to it.
         self._applied: RebalancerState | None = None
@@ -99,8 +108,12 @@ class SharedState:
 
     async def start(self, flags: Mapping[str, str]) -> None:
         """Replace the flags of the last start by these settings, and synchronize. Raises `InvalidSpec`."""
+        if self._is_foreign:
+            self._record("state-file-ignored", {"why": "it belongs to another cluster"})
+        else:
+            self._from_file = without_process(self._read_store())
         # First, so that the end of an earlier flag does not count as a change of the stored setting.
-        self._apply(without_process(self._read_store()))
+        self._apply(self._from_file)
         self._core.store.commit(configure_start(self._core.view, flags))
         await self.synchronize()
 
@@ -148,8 +161,8 @@ class SharedState:
         text = await self._stored.read()
         theirs, self.exists = self._decode(text), bool(text)
         ours, base = self._read_store(), self._base if text else {}
-        if self._is_new and _USED in theirs and (base := without_process(ours)):
-            self._record("state-file-ignored", {"why": f"{self._stored.name} has a state already"})
+        if self._is_new and text:
+            base = self._find_ignored(theirs)
         if not self._is_command and (self._report is None or f"process.{self._process}" not in theirs):
             # The flags in the cluster are those of an earlier start, or have expired.
             merged = merge_entries(without_process(base, self._process), ours, without_process(theirs, self._process))
@@ -170,6 +183,21 @@ class SharedState:
         self._accept(theirs, ours, merged)
         return True
 
+    def _find_ignored(self, theirs: Entries) -> Entries:
+        """Return the entries of an old state file that are not taken over. Its settings may waive safety checks."""
+        ignored: Entries = {}
+        if _USED in theirs or self._is_trial:
+            ignored = self._from_file
+        elif self._find_running(theirs).keys() - {self._process}:
+            ignored = {key: value for key, value in self._from_file.items() if key.startswith("setting.")}
+        if ignored:
+            self._record("state-file-ignored", {"why": f"{self._stored.name} takes precedence", "entries": ignored})
+        return ignored
+
+    @property
+    def _is_trial(self) -> bool:
+        return load_state(self._core.view).settings.mode == TRIAL
+
     def _decode(self, text: str) -> Entries:
         try:
             entries = msgspec.json.decode(text or "{}", type=dict[str, str])
@@ -181,8 +209,9 @@ class SharedState:
         return entries
 
     def _may_create(self, entries: Entries) -> bool:
-        """Return whether to create the object. A dry run does so only for a setting or a pause."""
-        return not self._is_command and (_USED in entries or load_state(self._core.view).settings.mode != TRIAL)
+        """Return whether to create the object. A dry run does so only for a new setting or pause."""
+        is_changed = any(self._from_file.get(key) != entries[key] for key in without_process(entries) if key != _USED)
+        return not self._is_command and (is_changed or not self._is_trial)
 
     def _to_stored(self, entries: Entries) -> Entries:
         """Return the entries with the own report, and without dead processes."""
@@ -210,10 +239,11 @@ class SharedState:
         """Apply the result of an exchange, and keep the changes that were made during it."""
         local = merge_entries(ours, self._read_store(), merged)
         if self._is_command:
-            self._process = next(iter(self._find_running(theirs)), _COMMAND)
+            acting = (key for key, each in self._find_running(theirs).items() if each.status.mode != TRIAL)
+            self._process = next(acting, _COMMAND)
         self._apply(local)
         if self._file and self.exists and (self._is_new or without_process(theirs) != without_process(self._base)):
-            replace_file(self._file, msgspec.json.encode(without_process(theirs)))
+            replace_file(self._file, msgspec.json.encode({**without_process(theirs), _CLUSTER: self._cluster}))
         self._base, self._is_new = theirs, self._is_new and not self.exists
 
     def _read_store(self) -> Entries:
@@ -253,16 +283,17 @@ class SharedState:
         running = self._find_running(self._base)
         is_moving = any(not each.is_at_rest if own.paused else each.status.moving for each in running.values())
         own = replace(own, moving=bool(own.moving) or is_moving)
-        if self._process not in running:
+        if not running:
             return own
-        settings = with_entries(RebalancerState(), self._local, self._process).settings
+        process = self._process if self._process in running else next(iter(running))
+        settings = with_entries(RebalancerState(), self._local, process).settings
         current = ("paused", "holders", "halted", "failures", "turns_end", "moving", "storage_error")
         fields = {name: getattr(own, name) for name in current}
-        shown = running[self._process].status
+        shown = running[process].status
         return replace(shown, mode=settings.mode or shown.mode, settings=format_settings(settings), **fields)
 
 
-def _read_base(file: Path | None) -> Entries:
+def _read_base(file: Path | None) -> dict[str, str]:
     if file is None or not file.exists():
         return {}
     try:

@@ -196,6 +196,9 @@ class AttachedKubernetes(AttachedCluster):
         if self._is_single_command and note is not None and not self.shared.exists:
             # A single command shows what the Lease says, since another machine may have begun or ended a halt.
             self.core.store.commit(state_changes(self.core.view, lambda old: _with_note(replace(old, halted=""), note)))
+        elif self._is_single_command and note and not (self.config.writes_state or self.shared.attached_host):
+            # Its holder may have no access to the ConfigMap.
+            self.core.store.commit(state_changes(self.core.view, lambda old: _with_note(old, note)))
         self.core.begin(changes)
         answered = {path: asyncio.Event() for path in PodMover.FOLLOWED}
         for path, event in answered.items():

@@ -66,6 +66,12 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     cluster.shared.check_readable()
                 if resumes and not cluster.core.is_acting and not cluster.shared.attached_host:
                     raise api.Precondition(f"this process cannot resume the rebalancer: {cluster.core.why_not_acting}")
+                is_unheard = cluster.shared.exists and not cluster.shared.attached_host and not config.acts
+                if config.writes_state and is_unheard and (holder := cluster.status.lease_holder):
+                    raise api.Precondition(
+                        f"{holder} holds the Lease, but does not use the ConfigMap swarmlab-state; run the command "
+                        "beside that process, or upgrade it and its RBAC rules"
+                    )
                 where = f"runs on {host}" if (host := cluster.shared.attached_host) else "does not run here for it"
                 print_line(f"This is {cluster.description}; 'swarmlab attach' {where}.", error=True)
                 for name, why in cluster.status.unreadable.items():

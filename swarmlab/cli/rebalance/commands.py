@@ -317,6 +317,9 @@ async def set(options: argparse.Namespace) -> None:  # noqa: A001 - the word of 
     async with connect(options) as client:
         await client.rebalance_configure(given)
         found = await client.rebalance_status()
+        if "mode" in given and (await client.status()).attached:
+            remedy = "change its flags, or use 'swarmlab rebalance pause'"
+            print_line(f"Warning: the mode lasts only until 'swarmlab attach' restarts; {remedy}", error=True)
     _warn_if_not_shared(found)
     for key in given:
         print(f"{key}={found.settings.get(key, given[key])}")

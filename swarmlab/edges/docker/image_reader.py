@@ -87,6 +87,10 @@ class ImageReader:
                     if error.temporary:
                         unreachable[registry_of(name)] = found
             is_final = is_pinned(name) and not isinstance(found, str)
+            if isinstance(known := self._remote.get(name, ("", now))[0], api.ImageFacts):
+                # Tasks may still run the earlier image of a tag, so a known volume is never dropped.
+                new = known if isinstance(found, str) else found
+                found = api.ImageFacts(tuple(sorted({*known.volumes, *new.volumes})), new.has_health_check)
             self._remote[name] = found, math.inf if is_final else now + REGISTRY_SECONDS
 
         async with asyncio.TaskGroup() as group:

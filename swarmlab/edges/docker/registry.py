@@ -50,9 +50,23 @@ class _ImageDocument(msgspec.Struct):
     config: _Descriptor | None = None
 
 
-class _TimedSession(requests.Session):
+class _RegistrySession(requests.Session):
+    """Has a timeout, trusts the usual authorities beside a registry's own, and never uses ~/.netrc."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.auth = lambda request: request
+
+    def rebuild_auth(self, prepared_request: requests.PreparedRequest, response: requests.Response) -> None:
+        if urlsplit(prepared_request.url or "")[:2] != urlsplit(response.url)[:2]:
+            prepared_request.headers.pop("Authorization", None)
+
     def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
-        return super().send(request, **{**options, "timeout": TIMEOUT_SECONDS})
+        options["timeout"] = TIMEOUT_SECONDS
+        if isinstance(options.get("verify"), str):
+            with suppress(requests.exceptions.SSLError):
+                return super().send(request, **options)
+        return super().send(request, **{**options, "verify": True})
 
 
 def read_image_facts(image: str, architectures: Collection[str], engine_settings: Mapping[str, Any]) -> api.ImageFacts:
@@ -66,7 +80,7 @@ def read_image_facts(image: str, architectures: Collection[str], engine_settings
     try:
         tagged, _, digest = image.partition("@")
         name, _, tag = familiar_image(tagged).rpartition(":")
-        with _TimedSession() as session:
+        with _RegistrySession() as session:
             return _ImageRepository(session, name, engine_settings).read_facts(digest or tag, architectures)
     except (requests.ConnectionError, requests.Timeout) as error:
         # The text of the error may have a signed URL.

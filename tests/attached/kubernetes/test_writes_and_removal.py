@@ -57,14 +57,16 @@ def describe(request):
 def test_the_table_has_each_write_and_no_other():
     table = read_section("reference/kubernetes-writes.md", "What swarmlab writes")
     rows = [line.split("|")[1:3] for line in table.splitlines() if line[:2] == "| "][1:]
-    wanted = {"update leases": {NOTE}}
+    wanted = {"update leases": {NOTE}, "update configmaps": {"swarmlab-state"}}
     for right, names in map(describe, collect_requests()):
         wanted.setdefault(right, set()).update(names)
     listed = {}
     for write, right in rows:
         listed.setdefault(right.strip(" `"), set()).update(re.findall("`(.+?)`", write))
     assert listed == wanted
-    assert listed.keys() - {"update leases"} == {f"{each.verb} {each.resource}" for each in WRITING}
+    assert listed.keys() - {"update leases", "update configmaps"} == {
+        f"{each.verb} {each.resource}" for each in WRITING
+    }
 
 
 @pytest.mark.long

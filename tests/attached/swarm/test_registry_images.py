@@ -13,6 +13,7 @@ from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
 from attached.swarm.test_attached_swarm import attach_to
 
 from swarmlab import api
+from swarmlab.edges.docker import Engine, image_reader
 from swarmlab.edges.docker.registry import read_image_facts
 from swarmlab.laboratory.traces.formats.docker_swarm import read_swarm
 
@@ -60,6 +61,8 @@ async def registries(tmp_path, monkeypatch):
         (tmp_path / "config.json").write_text(json.dumps({"auths": {own.host: {"auth": LOGIN}}}))
         for name in ("DOCKER_CONFIG", "XDG_CACHE_HOME"):
             monkeypatch.setenv(name, str(tmp_path))
+        (tmp_path / "netrc").write_text("default login other password unrelated")
+        monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
         monkeypatch.setenv("no_proxy", "*")
         yield own, other
 
@@ -119,6 +122,21 @@ def create_swarm(**images):
             spec["ContainerSpec"] = {**spec["ContainerSpec"], "Image": image}
         swarm.images[image] = ImageModel(is_on_manager=False)
     return swarm
+
+
+async def test_a_known_volume_survives_a_failed_lookup_and_a_moved_tag(registries, tmp_path, monkeypatch):
+    own, _ = registries
+    image, found = own.push("1", "/data"), []
+    monkeypatch.setattr(image_reader, "REGISTRY_SECONDS", 0)
+    async with model_engine(tmp_path, create_swarm(db=image)) as address:
+        reader = image_reader.ImageReader(engine := Engine(address))
+        await reader.read_engine([image])
+        for change in (lambda: None, own.documents.clear, lambda: own.push("1", "/new")):
+            change()
+            await reader.read_registries(())
+            found.append(reader.facts[image].volumes)
+        await engine.close()
+    assert found == [("/data",), ("/data",), ("/data", "/new")]
 
 
 async def test_plans_and_workloads_have_the_volumes_from_the_registry(registries, tmp_path):

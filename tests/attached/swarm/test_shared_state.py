@@ -7,7 +7,7 @@ from itertools import count
 
 import msgspec
 import pytest
-from attached.swarm.fake_engine import engine, model_engine
+from attached.swarm.fake_engine import MANAGER, engine, model_engine
 from attached.swarm.swarmkit_model import SwarmKitModel
 from msgspec.structs import replace
 from waiting import until
@@ -132,6 +132,32 @@ async def test_removing_the_state_file_ends_no_pause(start, tmp_path):
     (tmp_path / "m1" / "rebalancer.json").unlink()
     async with start("m1") as (process, _):
         assert (await read_state(process)).paused == "holidays"
+
+
+async def test_the_state_directory_of_another_swarm_is_ignored(start, swarm, monkeypatch):
+    async with start("laptop") as (_, client):
+        await client.rebalance_configure({"shared": "/srv"})
+    swarm.configs.clear()
+    monkeypatch.setitem(MANAGER, "/swarm", (200, {"ID": "s2", "Spec": {"Name": "default"}}))
+    async with start("laptop") as (process, _):
+        assert (await read_state(process)).settings.shared == ""
+
+
+@pytest.mark.parametrize("is_trial", [False, True])
+async def test_an_old_file_waives_no_check_of_another_process(start, tmp_path, is_trial):
+    (tmp_path / "old").mkdir(0o700)
+    (tmp_path / "old" / "rebalancer.json").write_text('{"settings": {"shared": "/srv"}}')
+    first, second = (start("old", trial=True), start("m1")) if is_trial else (start("m1"), start("old"))
+    async with first as (one, _), second as (other, _):
+        assert [(await read_state(each)).settings.shared for each in (one, other)] == ["", ""]
+
+
+async def test_a_command_shows_the_flags_of_a_dry_run_but_does_not_apply_them(start):
+    async with start("m1"):
+        pass
+    async with start("m2", trial=True, settings={"shared": "/srv"}), start() as (command, client):
+        assert (await client.rebalance_status()).settings["shared"] == "/srv"
+        assert (await read_state(command)).settings.shared == ""
 
 
 async def test_concurrent_holders_are_all_kept(start):

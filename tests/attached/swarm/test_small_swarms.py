@@ -3,13 +3,13 @@
 import pytest
 from attached.swarm.small_swarms import HarmError, SmallSwarm
 
-from swarmlab.attached.swarm import login_probe, mover, promises, replica_returns, spec_edits
+from swarmlab.attached.swarm import login_probe, mover, replica_returns, spec_edits
 from swarmlab.attached.swarm.mirror import SwarmMirror
 from swarmlab.attached.swarm.move_attempt import MoveAttempt
 from swarmlab.attached.swarm.node_marks import NodeMarks
 from swarmlab.plugin import MoveRules
 from swarmlab.scheduling.rebalancer import late_failures, plan_executor
-from swarmlab.scheduling.rebalancer.guards import bystanders, rules
+from swarmlab.scheduling.rebalancer.guards import bystanders, docker_promises, rules
 from swarmlab.scheduling.rebalancer.plan_execution import PlanExecution
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 
@@ -46,7 +46,7 @@ RULES = {
     "jobs": ("a job is stopped", 2, (rules, "_find_job_sign", _nothing)),
     "single replicas": ("the only replica moves", 6, (MoveRules, "allows", lambda *given: given[2] == "one-replica")),
     "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
-    "long stops": ("two writers", 1, (promises, "LONGEST_GRACE", 10**18)),
+    "long stops": ("two writers", 1, (docker_promises, "LONGEST_GRACE", 10**18)),
     "old tasks end first": ("two writers", 20, (MoveAttempt, "is_old_task_stopping", _nothing)),
     "replicas return": ("a replica is not brought back", 14, (replica_returns, "_find_return", _nothing)),
     "delay": ("the delay does not hold", 14, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
