@@ -27,6 +27,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--quiet", "--help"), "about the command"
     "--snapshot-interval": "a real log: tests/own_cluster/daemon",
     "--max-snapshots": "one value only",
     "usage_prometheus": "needs a server: tests/strategies/test_usage_prometheus.py",
+    **dict.fromkeys(("calls", "swarmlab.talks.api"), "it decides nothing: tests/strategies/calls"),
     "halt-after=": "tests/scheduling/rebalancer",
     "no-return=": "tests/scheduling/rebalancer",
     "stable=": "tests/scheduling/rebalancer",

@@ -23,6 +23,7 @@ from oras.auth.utils import parse_auth_header
 
 from swarmlab import api
 from swarmlab.api.images import DOCKER_HUB, familiar_image
+from swarmlab.edges.directories import find_cache
 from swarmlab.formats.docker_json.tasks import image_facts_from_json
 
 TIMEOUT_SECONDS = 5.0
@@ -197,4 +198,4 @@ def _to_digest(data: bytes) -> str:
 def _cache_file(reference: str) -> Path:
     # The reference may come from a registry, so it is no safe file name.
     name = hashlib.sha256(reference.encode()).hexdigest()
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "swarmlab" / "images" / name
+    return find_cache() / "images" / name
