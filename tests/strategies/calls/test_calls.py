@@ -1,8 +1,12 @@
 """Plugin `calls`, against calculations by hand, the queueing simulator Ciw, and a published placement."""
 
 import gzip
+import importlib
 import json
 import random
+import shutil
+import subprocess
+import sys
 
 import numpy as np
 import pytest
@@ -145,12 +149,22 @@ def test_a_short_name_means_the_service_of_the_same_stack(tmp_path):
     assert result.metrics["response_ms"] == pytest.approx(1)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
-def test_ciw_gives_the_same_response_time(measure, seed):
-    """Ciw plays each request through a chain of four services. The busiest node has a utilization of 60 %."""
-    import ciw
+@pytest.fixture(scope="module")
+def ciw(tmp_path_factory):
+    """It is no dependency, since its wheel has a package `tests` that would hide ours."""
+    target = tmp_path_factory.mktemp("ciw")
+    words = ["install", "--quiet", "--no-deps", "--no-compile", "--target", target, "ciw==3.2.7", "networkx", "tqdm"]
+    subprocess.run([sys.executable, "-m", "pip", *words], check=True)
+    shutil.rmtree(target / "tests")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(target)
+        yield importlib.import_module("ciw")
 
+
+@pytest.mark.live
+@pytest.mark.parametrize("seed", range(12))
+def test_ciw_gives_the_same_response_time(ciw, measure, seed):
+    """Ciw plays each request through a chain of four services. The busiest node has a utilization of 60 %."""
     rng, cores, rtt = random.Random(seed), (1, 2, 4), 3
     work = [rng.choice([2, 4, 8]) for _ in range(4)]
     placement = [rng.choices(range(3), k=rng.choice([1, 1, 2])) for _ in work]
