@@ -293,6 +293,7 @@ def test_without_a_cluster_the_boards_name_the_remedy(tmp_path: Path) -> None:
         assert "Open the link that --grafana prints" in sentence
 
 
+@pytest.mark.slow
 def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
     hook = "def swarmlab_measure(cluster): return {'idle': (sum(not node.tasks for node in cluster.nodes), 'higher')}"
     (tmp_path / "idle.py").write_text(f"from swarmlab.plugin import hookimpl\n@hookimpl\n{hook}")

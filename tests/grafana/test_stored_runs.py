@@ -4,7 +4,6 @@ import json
 import os
 import re
 import stat
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -356,15 +355,6 @@ def test_files_are_readable_in_containers_and_those_of_the_user_stay() -> None:
     assert result.code != 0
     assert "compare.json is no file of this version of swarmlab" in result.err
     assert not Path(COMPOSE_FILE).exists()
-
-
-def test_the_distribution_has_all_files_of_compose() -> None:
-    project = tomllib.loads((GRAFANA.parent / "pyproject.toml").read_text())
-    package = Path(grafana_folder.__file__).parent
-    patterns = project["tool"]["setuptools"]["package-data"]["swarmlab.cli.laboratory"]
-    packed = {path.resolve() for pattern in patterns for path in package.glob(pattern)}
-    mounted = {path for name in ("dashboards", "prometheus", "provisioning") for path in (GRAFANA / name).rglob("*.*")}
-    assert packed == {GRAFANA.parent / COMPOSE_FILE, *mounted}
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial, TrialReport
@@ -53,6 +53,8 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     if is_scenario(runs[0].run.workload) or not all(run.reasons and run.reasons.has_replicas for run in runs):
         return ""
     text = f"{first}: it found no node that a move should refill or relieve."
+    if runs[0].run.platform == KUBERNETES:
+        text += " Pods of StatefulSets, and pods with local data, are not movable."
     if not any(run.has_outages for run in runs):
         text += f" No machine failed; to compare that, add '{_FAILURES}' to the workload."
     return text

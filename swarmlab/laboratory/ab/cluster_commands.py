@@ -62,7 +62,10 @@ _DOCKER_KEEPS = (
     "A service stays there for an hour after an update, and for good if its image declares a volume or cannot be read. "
     "'swarmlab rebalance plan' says why tasks stay."
 )
-_DOWNTIME = "A service with one replica has brief downtime when it moves, unless its updates start first."
+_DOWNTIME = (
+    "A service with one replica has brief downtime when it moves, unless its updates start first. It loses the data "
+    "in its container, so label a database without a volume swarmlab.rebalance=never."
+)
 _PULLS = "The prediction needs these pulls on the manager, which cannot read the images from their registry."
 #: {platform: the kinds of cluster that run its workloads}
 _CLUSTERS = {KUBE: (KUBERNETES,), DOCKER: (DOCKER_SWARM, OWN_CLUSTER)}

@@ -8,11 +8,11 @@ from interop import stock_limits
 from interop.stock_invariants import Excuse
 from msgspec.structs import replace
 
-from swarmlab.attached.swarm import copied_updates, promises, spec_edits, tripwire
+from swarmlab.attached.swarm import copied_updates, spec_edits, tripwire
 from swarmlab.attached.swarm.node_marks import NodeMarks
 from swarmlab.attached.swarm.swarm_core import SwarmCore
 from swarmlab.scheduling.rebalancer import past_moves
-from swarmlab.scheduling.rebalancer.guards import bystanders
+from swarmlab.scheduling.rebalancer.guards import bystanders, docker_promises
 
 
 @pytest.mark.search(10)
@@ -68,8 +68,8 @@ def test_a_rare_scenario_does_no_harm(number: int) -> None:
 #: {rule: (the harm without it, the first seed that shows this, its function)}. Later seeds are tried, too.
 RULES = {
     "copied updates": ("a broken deployment", 5, (copied_updates, "to_reverted_spec")),
-    "copied orders": ("a good deployment costs replicas", 119, (promises, "_has_safer_updates")),
-    "rollbacks need a label": ("a broken deployment costs replicas", 111, (promises, "_is_rolled_back")),
+    "copied orders": ("a good deployment costs replicas", 119, (docker_promises, "_has_safer_updates")),
+    "rollbacks need a label": ("a broken deployment costs replicas", 111, (docker_promises, "_is_rolled_back")),
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
     "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),
     "specs are restored": ("something is left", 14, (spec_edits, "_restore_setting")),

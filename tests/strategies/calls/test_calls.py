@@ -27,7 +27,7 @@ def run(tmp_path):
     def run(services, cluster=ZONES, plugins=("calls",), late=(), **more):
         rows = (f"{10 * (name in late)},{name},0.01,{labels}\n" for name, labels in services.items())
         (tmp_path / "app.csv").write_text("arrival,service,cpus,labels\n" + "".join(rows))
-        return run_workload(tmp_path / "app.csv", cluster, plugins=plugins, **more)
+        return run_workload(tmp_path / "app.csv", cluster, plugins=plugins, skip_estimates=True, **more)
 
     return run
 

@@ -198,7 +198,7 @@ def _note_unmodelled(
         remedy = "add them with kubectl get nodes,pods,namespaces -A -o json"
         report.note(f"pods with {NAMESPACE_TERMS}, which are not among the objects ({remedy}): {number:,}")
     for what, number in sorted(unmodelled.items()):
-        report.note(f"pods whose {what} are left out, so that they may go to nodes without them: {number:,}")
+        report.note(f"pods whose first node is chosen without regard to their {what}: {number:,}")
     for name, number in sorted(objects.unknown_fields.items()):
         report.note(f"pods whose field spec.{name} is left out, since Kubernetes 1.34 does not have it: {number:,}")
     unnamed = sum(HOSTNAME not in node.metadata.labels for node in objects.nodes)

@@ -180,10 +180,10 @@ def test_what_may_keep_a_pod_on_some_nodes_has_a_note(tmp_path: Path) -> None:
     ]
     trace = imported(tmp_path, a_kube_node("n1"), *pods, a_pod("alone", volumes=[{"name": "v", "emptyDir": {}}]))
     assert numbers(trace) == {"db": 3, "alone-x": 1}
-    end = "are left out, so that they may go to nodes without them: 3"
+    start = "pods whose first node is chosen without regard to their"
     assert trace.about["notes"] == [
-        f"pods whose claimed devices (resourceClaims) {end}",
-        f"pods whose persistent volumes {end}",
+        f"{start} claimed devices (resourceClaims): 3",
+        f"{start} persistent volumes: 3",
     ]
 
 
