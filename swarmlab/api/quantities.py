@@ -58,6 +58,14 @@ def parse_duration(text: str) -> Duration:
     return Duration(sign * int(total))
 
 
+def parse_long_duration(text: str) -> Duration:
+    """Parse a duration that may begin with days, such as `1d12h`."""
+    days = re.fullmatch(r"([0-9]{1,5}(?:\.[0-9]+)?)d([0-9].*)?", text)
+    if days is None:
+        return parse_duration(text)
+    return Duration(round(float(days[1]) * (24 * HOUR)) + parse_duration(days[2] or "0"))
+
+
 def format_duration(span: Duration | int) -> str:
     """Format a duration as `1h30m`, `1.5s`, `500ms` or `0s`. `parse_duration` returns the same value."""
     if span == 0:

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_duration
+from swarmlab.api.quantities import parse_long_duration
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
@@ -150,10 +150,10 @@ def compare(
         platform=platform,
         strategy="",
         preemption_cost=parse_preemption_cost(preemption_cost),
-        checkpoint=parse_duration(checkpoint),
-        move_time=parse_duration(move_time),
-        warmup=parse_duration(warmup),
-        horizon=parse_duration(horizon),
+        checkpoint=parse_long_duration(checkpoint),
+        move_time=parse_long_duration(move_time),
+        warmup=parse_long_duration(warmup),
+        horizon=parse_long_duration(horizon),
         limits=CandidateLimits(in_process=True),
         metrics=WITHOUT_ESTIMATES if skip_estimates else (),
     )

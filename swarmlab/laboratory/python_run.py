@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_duration
+from swarmlab.api.quantities import parse_long_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.trial_folder import load_runs
 from swarmlab.laboratory.experiment.runs import (
@@ -83,12 +83,12 @@ def run_workload(
         plugins=specs,
         queue=queue_name,
         preemption_cost=parse_preemption_cost(preemption_cost),
-        checkpoint=parse_duration(checkpoint),
-        move_time=parse_duration(move_time),
+        checkpoint=parse_long_duration(checkpoint),
+        move_time=parse_long_duration(move_time),
         platform=platform,
         seed=seed,
-        warmup=parse_duration(warmup),
-        horizon=parse_duration(horizon),
+        warmup=parse_long_duration(warmup),
+        horizon=parse_long_duration(horizon),
         limits=CandidateLimits(in_process=True),
         metrics=WITHOUT_ESTIMATES if skip_estimates else (),
     )

@@ -22,6 +22,15 @@ class Reservation(api.Value, frozen=True):
         return bool(self.nano_cpus > 0 or self.memory_bytes > 0 or self.generic or self.devices)
 
 
+_UNLIMITED = Reservation()
+
+
+def to_limits(resources: api.ResourceRequirements | None) -> Reservation:
+    """Return the CPU limit and the memory limit of a task; 0: none."""
+    limits = resources.limits if resources is not None else None
+    return _UNLIMITED if limits is None else Reservation(limits.nano_cpus, limits.memory_bytes)
+
+
 class Group(api.Value, frozen=True, kw_only=True):
     """A task group: equal tasks of one service and one version of its spec, placed together.
 

@@ -283,6 +283,7 @@ class TableReader(ObjectReader):
     def __init__(self, table: NodeTable) -> None:
         self.table = table
         self._counts: dict[object, list[int]] = {}
+        self._units: dict[tuple[str, bool], Ints | Floats] = {}
         self._counted, self._column = object(), list[int]()
 
     @cached_property
@@ -320,20 +321,20 @@ class TableReader(ObjectReader):
         return sum(map(self.table.tasks_of, self.find_ids(service)), np.zeros(len(self.table), np.int32))
 
     def count_total(self, at: int, kind: str) -> float:
-        table = self.table
-        return (
-            table.family_total(kind).item(at) / WHOLE
-            if kind in table.device_families
-            else table.generic_total(kind).item(at)
-        )
+        return self.read_units(kind, is_free=False).item(at)
 
     def count_free(self, at: int, kind: str) -> float:
-        table = self.table
-        return (
-            table.family_free(kind).item(at) / WHOLE
-            if kind in table.device_families
-            else table.generic_free(kind).item(at)
-        )
+        return self.read_units(kind, is_free=True).item(at)
+
+    def read_units(self, kind: str, *, is_free: bool) -> Ints | Floats:
+        """Return `count_free` or `count_total` for each node."""
+        if (key := (kind, is_free)) not in self._units:
+            table = self.table
+            if kind in table.device_families:
+                self._units[key] = (table.family_free(kind) if is_free else table.family_total(kind)) / WHOLE
+            else:
+                self._units[key] = table.generic_free(kind) if is_free else table.generic_total(kind)
+        return self._units[key]
 
 
 def _to_units(column: Ints, unit: int) -> list[float]:

@@ -7,19 +7,27 @@ The fields are what the cluster stores. The other members are for the plain form
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeAlias
 
 from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Move
-from swarmlab.plugin.groups import Group, Reservation
+from swarmlab.plugin.groups import Group, Reservation, to_limits
 from swarmlab.plugin.names import record_name
 
 #: Read for each task of the cluster: names of a module are found faster than members of an enum.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 #: Nano-CPUs of a core, and bytes of a GiB.
 CORE, GIB = 10**9, 2**30
+
+if TYPE_CHECKING:  # In the object API, these members are strings that also equal the members of the enum.
+    _Role: TypeAlias = Any
+    _NodeState: TypeAlias = Any
+    _Availability: TypeAlias = Any
+    _TaskState: TypeAlias = api.TaskState | Any
+else:
+    _Role, _NodeState, _Availability, _TaskState = api.NodeRole, api.NodeState, api.Availability, api.TaskState
 
 
 class ObjectReader:
@@ -103,9 +111,9 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
     labels: Mapping[str, str] = field(default_factory=dict)
     #: Labels that the engine reports (`engine.labels.*`).
     engine_labels: Mapping[str, str] = field(default_factory=dict)
-    role: api.NodeRole = api.NodeRole.WORKER
-    state: api.NodeState = api.NodeState.UNKNOWN
-    availability: api.Availability = api.Availability.ACTIVE
+    role: _Role = api.NodeRole.WORKER
+    state: _NodeState = api.NodeState.UNKNOWN
+    availability: _Availability = api.Availability.ACTIVE
     #: READY and ACTIVE: accepts new tasks.
     ready: bool = False
     #: Address that the managers see, without a port.
@@ -198,6 +206,7 @@ class ServiceView(api.Value, frozen=True, kw_only=True):
     #: Of a new task.
     image: str = ""
     reservation: Reservation = Reservation()
+    limits: Reservation = Reservation()
 
     def __repr__(self) -> str:
         size = f"{self.replicas} replicas" if self.mode == "replicated" else self.mode
@@ -230,7 +239,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
 
     __shown_members__ = (
         "name, service, labels, image, cpus, memory_gib, measured_cpus, measured_memory_gib, needs(resource), "
-        "age_seconds, node, targets, move_to(node)"
+        "limit_cpus, limit_memory_gib, age_seconds, uptime_seconds, node, targets, move_to(node)"
     )
     _reader: ClassVar[ObjectReader] = ObjectReader()
 
@@ -241,7 +250,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
     #: 1 and up for replicated services; 0 for the global modes.
     slot: int = 0
     node_id: api.NodeId
-    state: api.TaskState
+    state: _TaskState
     desired_state: api.TaskState
     spec_version: int = 0
     #: Time since the task was created.
@@ -259,6 +268,10 @@ class TaskView(api.Value, frozen=True, kw_only=True):
     run_time: api.Duration = api.Duration(0)
     #: For a task without a service, the name and the labels of its kind or job. Since plugin API 1.2.
     kind: api.Annotations | None = None
+    #: Its CPU limit and its memory limit; 0: none. Since swarmlab 0.8.
+    limits: Reservation = Reservation()
+    #: Time since it began to run on its node; 0 before. A move resets it. Since swarmlab 0.8.
+    uptime: api.Duration = api.Duration(0)
 
     @property
     def active(self) -> bool:
@@ -280,6 +293,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
             spec_version=group.spec_version,
             labels={**group.labels, **_list_job_labels(group)} if group.job and not group.service else group.labels,
             reservation=group.reservation,
+            limits=to_limits(group.spec.resources),
             image=group.image,
             kind=None if group.service else api.Annotations(name=group.service_name, labels=group.labels),
         )
@@ -320,7 +334,23 @@ class TaskView(api.Value, frozen=True, kw_only=True):
 
     @property
     def age_seconds(self) -> float:
+        """Seconds since it was created, including the time for which it was pending."""
         return self.age / api.SECOND
+
+    @property
+    def uptime_seconds(self) -> float:
+        """Seconds since it began to run on its node; 0 before."""
+        return self.uptime / api.SECOND
+
+    @property
+    def limit_cpus(self) -> float:
+        """Its CPU limit in cores; 0 if it has none."""
+        return self.limits.nano_cpus / CORE
+
+    @property
+    def limit_memory_gib(self) -> float:
+        """Its memory limit in GiB; 0 if it has none."""
+        return self.limits.memory_bytes / GIB
 
     @property
     def node(self) -> NodeView:

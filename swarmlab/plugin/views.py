@@ -39,6 +39,8 @@ from swarmlab.plugin.run_times import RunTimeHistory
 
 #: Nodes, and tasks whose `move_targets` are these without their own node.
 EqualTargets = tuple[Flags, tuple[api.TaskId, ...]]
+#: A stamp, the new and changed services, and the ids of the removed ones; None if all others are removed.
+ServiceChanges = tuple[int, tuple[ServiceView, ...], tuple[api.ServiceId, ...] | None]
 
 
 class ServiceMapping(dict[api.ServiceId, ServiceView]):
@@ -253,18 +255,24 @@ class ClusterView(RenamedMembers, ABC):
         The group's spread preferences, its recent failures and the preferences of a pod come first. The host gives the
         next task to a node of the best rank that has room. Since plugin API 1.2.
         """
+        if not (keys := self._list_deciding_keys(group)):
+            return None
+        table = np.array(keys[::-1])
+        order, ranks = np.lexsort(table), np.zeros(len(self.nodes), np.int64)
+        ranks[order[1:]] = (table[:, order[1:]] != table[:, order[:-1]]).any(axis=0).cumsum()
+        return read_only(ranks)
+
+    def _list_deciding_keys(self, group: Group) -> list[Any]:
+        """Return the columns by which `deciding_ranks` sorts, the most significant first."""
         nodes, parts = self.nodes, [part for part in self.score_parts(group) if part.decides]
         if not (parts and len(nodes)) or not np.ptp(total := merge_scores(parts, len(nodes))):
-            return None
+            return []
         keys, branches = list[Any](), np.zeros(len(nodes), np.int64)
         for codes, values in map(nodes.domain, spread_keys(self.spread_preferences(group))):
             branches = np.unique(branches * len(values) + codes, return_inverse=True)[1]
             keys.append(np.bincount(branches, nodes.tasks_of(group.service))[branches])
         keys += nodes.failures_of(group) >= FAILURES, self.preference_ranks(group), -total
-        table = np.array([key for key in reversed(keys) if key is not None and key.any()])
-        order, ranks = np.lexsort(table), np.zeros(len(nodes), np.int64)
-        ranks[order[1:]] = (table[:, order[1:]] != table[:, order[:-1]]).any(axis=0).cumsum()
-        return read_only(ranks)
+        return [key for key in keys if key is not None and key.any()]
 
     def usage(self, group: Group | None = None, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
         """Return the measured usage of the nodes, and the expected usage of a task of `group`.
@@ -473,6 +481,10 @@ class ClusterView(RenamedMembers, ABC):
         """Return the services that an id or name means for a task of `stack`; by default all."""
         services = ServiceMapping(self.services)
         return tuple(services.values() if name is None else map(services.__getitem__, services.index.find(name, stack)))
+
+    def _list_service_changes(self, since: int) -> ServiceChanges:  # noqa: ARG002
+        """Return how the services differ from those of the call that has returned this stamp."""
+        return 0, self._find_services(), None
 
     def _list_node_tasks(self, since: int = 0) -> tuple[int, Mapping[int, tuple[TaskView, ...]]]:  # noqa: ARG002
         """Return a stamp, and {index of a node: its active tasks, with those that the branch has placed}.

@@ -28,6 +28,7 @@ from swarmlab.testing.clock import START, VirtualClock
 from swarmlab.testing.clusters import cases
 from swarmlab.testing.conformance import CHECKS, Report, Result, assert_conforms, class_spec, conformance
 from swarmlab.testing.desk import ManualProposer, SchedulerHarness
+from swarmlab.testing.fake_cluster import FakeCluster, a_cluster
 from swarmlab.testing.move_trials import plan_rebalance
 from swarmlab.testing.random_clusters import CORNERS, random_case
 from swarmlab.testing.trace import golden, trace_of
@@ -39,6 +40,7 @@ __all__ = [
     "MIB",
     "START",
     "Case",
+    "FakeCluster",
     "Machine",
     "ManualProposer",
     "Report",
@@ -47,6 +49,7 @@ __all__ = [
     "ServiceCase",
     "Timers",
     "VirtualClock",
+    "a_cluster",
     "a_history",
     "a_node",
     "a_service",

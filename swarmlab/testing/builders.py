@@ -59,12 +59,17 @@ def a_spec(
     max_replicas: int = 0,
     mounts: Sequence[api.Mount] = (),
     logs: str = "",
+    limit_cpus: float = 0,
+    limit_memory: int = 0,
 ) -> api.TaskSpec:
-    """Return the spec of a task with these reservations and placement rules."""
+    """Return the spec of a task with these reservations, limits and placement rules."""
     wanted = api.Resources(int(cpus * CPU), memory, api.parse_generic_resources(generic) if generic else ())
+    limits = api.Resources(int(limit_cpus * CPU), limit_memory) if limit_cpus or limit_memory else None
     return api.TaskSpec(
         container=api.ContainerSpec(image="box", mounts=tuple(mounts)),
-        resources=api.ResourceRequirements(reservations=wanted) if cpus or memory or generic else None,
+        resources=api.ResourceRequirements(reservations=wanted, limits=limits)
+        if cpus or memory or generic or limits
+        else None,
         placement=api.Placement(
             constraints=tuple(constraints),
             preferences=tuple(api.PlacementPreference(api.SpreadOver(key)) for key in preferences),

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import parse_long_duration
 from swarmlab.plugin import Catalog, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
@@ -82,7 +83,7 @@ def conformance(
         raise api.PluginError(strategy, "", f"there is no check {unknown[0]!r}; there are: {', '.join(CHECKS)}")
     report = Report(strategy=strategy, plugins=tuple(plugins), seed=seed, results=())
     suite, rng = _Suite([name for name in CHECKS if not checks or name in checks], known), random.Random(seed)
-    end = api.parse_duration(horizon)
+    end = parse_long_duration(horizon)
     if workload := to_path_text(workload, "workload"):
         from swarmlab.testing.sampled_run import create_run, sample_run  # Other checks need no simulation.
 

@@ -8,13 +8,14 @@ from collections.abc import Callable
 
 
 def _quantity(name: str) -> Callable[[str], int]:
-    """Return the parser of that name in `swarmlab.api`, with its error as a ValueError."""
+    """Return the parser of that name in `swarmlab.api.quantities`, with its error as a ValueError."""
 
     def parse(text: str) -> int:
         from swarmlab import api
+        from swarmlab.api import quantities
 
         try:
-            return int(getattr(api, name)(text))
+            return int(getattr(quantities, name)(text))
         except api.InvalidSpec as error:
             raise ValueError(str(error)) from error
 
@@ -28,8 +29,8 @@ cpus = _quantity("parse_cpus")
 
 
 def span(text: str) -> int:
-    """Parse a duration >= 0 such as `10s`, `1m30s` or `0` to nanoseconds."""
-    found = _quantity("parse_duration")(text)
+    """Parse a duration >= 0 such as `10s`, `1m30s`, `2d` or `0` to nanoseconds."""
+    found = _quantity("parse_long_duration")(text)
     if found < 0:
         raise ValueError(f"{text!r}, wanted: a duration >= 0")
     return found

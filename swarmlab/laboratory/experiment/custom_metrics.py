@@ -41,7 +41,9 @@ class CustomMetrics:
                 samples[at] = host.sample_measures(view)
             except api.PluginError as error:
                 if isinstance(error.__cause__, api.NotFound):
-                    self._unresolved, samples[at] = error, {}
+                    if not any(samples.values()):  # Otherwise the service has ended.
+                        self._unresolved = error
+                    samples[at] = {}
                     continue
                 has_tasks = view.nodes.tasks[view.nodes.ready].any()
                 if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):

@@ -15,7 +15,7 @@ from gymnasium.spaces import Box, Dict, Discrete, MultiBinary
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_duration
+from swarmlab.api.quantities import parse_long_duration
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.load_series import resources_of
 from swarmlab.laboratory.experiment.measures import ADVISORY, ESTIMATES, find_metric, parse_measures
@@ -106,7 +106,7 @@ class PlacementEnvironment(gymnasium.Env[Any, np.int64]):
             strategy=SteppedPolicy.name,
             plugins=with_default_plugins(plugins),
             parameters=settings or {},
-            horizon=parse_duration(horizon),
+            horizon=parse_long_duration(horizon),
             metrics=(measure.name,),
         )
         self._catalog = load_installed()

@@ -13,8 +13,7 @@ from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.measures import DENSITY
-from swarmlab.plugin import Flags, Floats, Group, Host, Ints, NodeTable, split_device_request
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
+from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.filters import fits_one
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -62,26 +61,17 @@ def _requested_amount(group: Group, resource: str) -> int:
 class TypicalTasks:
     """The most frequent kinds of tasks, which define usable capacity. The arguments are as for `RunMetrics`."""
 
-    def __init__(
-        self, specs: Sequence[api.TaskSpec], counts: Ints, host: Host, kinds: Sequence[api.Annotations] = ()
-    ) -> None:
-        self._host = host
+    def __init__(self, specs: Sequence[api.TaskSpec], counts: Ints) -> None:
         chosen, self.weights = quality.typical(counts)
-        tasks = [api.Task(spec=specs[kind]) for kind in chosen.tolist()]
-        if kinds and not all(is_shipped(each.function) for each in (*host.hooks.filters, *host.hooks.affinities)):
-            tasks = [_with_kind(task, kinds[kind]) for task, kind in zip(tasks, chosen.tolist(), strict=True)]
-        first, rows = _find_distinct([(task.spec, task.service_annotations) for task in tasks])
-        #: One of the tasks that plugins can tell apart, without a service; and the place of each kind among them.
-        self.groups = [to_group(f"typical:{chosen[at]}", tasks[at], None, 1) for at in first]
+        first, rows = _find_distinct([specs[kind] for kind in chosen.tolist()])
+        #: One task of each distinct spec, and the place of each kind among them.
+        self.groups = [to_group(f"typical:{chosen[at]}", api.Task(spec=specs[chosen[at]]), None, 1) for at in first]
         self.rows = rows
         sizeless = [_without_size(group) for group in self.groups]
         first, rows = _find_distinct([(group.spec, group.reservation) for group in sizeless])
         #: The groups that differ in more than CPU and memory; and the place of each group among them.
         self._sizeless, self._sizeless_rows = [sizeless[place] for place in first], rows
         self._requests: dict[str, Ints] = {}
-        #: Places of the groups with a hard term, and the generation of the plugins that returned them.
-        self._with_terms: list[int] = []
-        self._generation: int | None = None
 
     def requests(self, resource: str) -> Ints:
         """Return what each of `groups` requests of a resource."""
@@ -90,19 +80,13 @@ class TypicalTasks:
         return self._requests[resource]
 
     def find_fits(self, view: SchedulerView) -> Flags:
-        """Return whether `view.capacity` has room for each of `groups` (rows) on each node (columns)."""
-        host, table, groups = self._host, view.table, self.groups
-        if host.hooks.filters or host.hooks.limits or not groups:
-            return np.array([view.capacity(one) for one in groups], np.bool_).reshape(len(groups), len(table))
-        if self._generation != host.registry.generation:  # Terms depend only on the group and the options.
-            terms = enumerate(map(view.binding_terms, groups))
-            self._with_terms = [row for row, own in terms if any(each.term.hard for each in own)]
-            self._generation = host.registry.generation
+        """Return whether each of `groups` (rows) fits on each node (columns). No plugin has a part in that."""
+        table = view.table
+        if not self.groups:
+            return np.zeros((0, len(table)), np.bool_)
         fits = np.array([fits_one(one, table) for one in self._sizeless], np.bool_).take(self._sizeless_rows, axis=0)
         fits &= np.maximum(table.cpu_free, 0) >= self.requests("cpu")[:, None]
         fits &= np.maximum(table.memory_free, 0) >= self.requests("memory")[:, None]
-        for row in self._with_terms:
-            fits[row] = view.capacity(groups[row])
         return fits
 
 
@@ -112,12 +96,6 @@ def _find_distinct(values: Sequence[object]) -> tuple[list[int], NDArray[np.intp
     places = [known.setdefault(encode(value, enc_hook=repr), place) for place, value in enumerate(values)]
     first = list(known.values())
     return first, np.searchsorted(first, places)
-
-
-def _with_kind(task: api.Task, kind: api.Annotations) -> api.Task:
-    """Return the task with a name and labels. Those of swarmlab would add rules that other runs do not count."""
-    labels = {key: value for key, value in kind.labels.items() if not key.startswith("swarmlab.")}
-    return replace(task, service_annotations=replace(kind, labels=labels))
 
 
 def _without_size(group: Group) -> Group:
@@ -152,15 +130,14 @@ class LoadSeries:
         #: Samples that are not computed yet, and the shape that each resource has in all of them.
         self._block: list[_NodeSample] = []
         self._shapes: list[tuple[str, tuple[int, ...]]] = []
-        #: The last sample, with its snapshot and the nodes on which typical tasks fit.
-        self._last: tuple[Snapshot, bytes, ReadLoad] | None = None
+        #: The last sample, with its snapshot.
+        self._last: tuple[Snapshot, ReadLoad] | None = None
 
     def sample(self, view: SchedulerView) -> ReadLoad:
         """Return a sample of the view. It is the last one if the series cannot differ."""
-        fits = self._typical.find_fits(view)
-        if self._last is None or self._last[0] is not view.snapshot or self._last[1] != fits.tobytes():
-            self._last = view.snapshot, fits.tobytes(), self._add(self._read_columns(view, fits))
-        return self._last[2]
+        if self._last is None or self._last[0] is not view.snapshot:
+            self._last = view.snapshot, self._add(self._read_columns(view, self._typical.find_fits(view)))
+        return self._last[1]
 
     def _read_columns(self, view: SchedulerView, fits: Flags) -> _NodeSample:
         nodes = view.nodes

@@ -181,7 +181,6 @@ class RunMetrics:
         cluster: It has not begun to run. Its host has an evaluation strategy for `regret`.
         specs: Kinds of tasks in the workload.
         counts: Number of tasks of each kind. The most frequent kinds define usable capacity.
-        kinds: Name and labels of each kind.
         end: Duration of the run. If it lasts longer, call `continue_sampling` then.
         on_sample: Called with each sample of the cluster.
         every_plan: Evaluate all plans for `regret`, not only `EVALUATIONS`.
@@ -196,7 +195,6 @@ class RunMetrics:
         end: api.Duration,
         on_sample: Callable[[ClusterSample], None] | None = None,
         *,
-        kinds: Sequence[api.Annotations] = (),
         every_plan: bool = False,
     ) -> None:
         self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
@@ -218,7 +216,7 @@ class RunMetrics:
         self._task_counter = TaskCounter()
         #: Number of moves during the warm-up.
         self._moves_before = 0
-        self._load = LoadSeries(TypicalTasks(specs, counts, self._host, kinds), all_series=run.all_series)
+        self._load = LoadSeries(TypicalTasks(specs, counts), all_series=run.all_series)
         #: The cluster at its highest allocation, and the time, when `result` was called.
         self._fullest: tuple[Snapshot | None, api.Instant] = None, self._events.now
         #: Complete samples. Ctrl-C may interrupt the current one.
@@ -295,8 +293,7 @@ class RunMetrics:
         if self._pool is not None:
             load, heat = self._sample_pool(self._pool)
             values["tasks"] = float(self._pool.running)
-        # Plugins may decide where tasks fit, and change that without a commit.
-        elif self._has_changed or self._host.hooks.filters or self._host.hooks.limits:
+        elif self._has_changed:
             load, heat = self._sample_nodes()
         else:
             load, heat = self._samples[-1].read_load, self._samples[-1].heat

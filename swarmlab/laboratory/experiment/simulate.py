@@ -292,8 +292,7 @@ def simulate_trace(
 
     def measure(cluster: ObservedCluster) -> RunMetrics:
         counts = np.bincount(trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
-        kinds = [api.Annotations(name=kind.name, labels=kind.labels) for kind in trace.kinds]
-        return RunMetrics(run, cluster, prepared.specs, counts, prepared.end, after_sample, kinds=kinds)
+        return RunMetrics(run, cluster, prepared.specs, counts, prepared.end, after_sample)
 
     def after_sample(sample: ClusterSample) -> None:
         if on_sample is not None:
@@ -667,8 +666,7 @@ def simulate_scenario(
     observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
     def follow(cluster: "SimCluster") -> None:
-        kinds = [entry.spec(name).annotations for name, entry in scenario.services.items()]
-        metrics = RunMetrics(run, cluster, specs, counts, end, kinds=kinds, every_plan=every_plan)
+        metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
         if scenario.has_usage:
             from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter

@@ -9,12 +9,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.quantities import parse_long_duration
 from swarmlab.framework.component import derived_rng
 from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST
 
 DAY = api.Duration(24 * api.HOUR)
 _PER = {"s": api.SECOND, "m": api.MINUTE, "h": api.HOUR, "d": DAY}
-_DAYS = re.compile(r"([0-9]+(?:\.[0-9]+)?)d(.*)")
 
 
 class Setting(NamedTuple):
@@ -82,8 +82,7 @@ def suggest_names(word: str, known: Sequence[str]) -> str:
 
 def parse_span(text: str) -> api.Duration:
     """Parse a duration >= 0 such as `10m` or `1d12h`."""
-    days = _DAYS.fullmatch(text)
-    found = round(float(days[1]) * DAY) + api.parse_duration(days[2] or "0") if days else api.parse_duration(text)
+    found = parse_long_duration(text)
     if found < 0 or text.startswith("-"):
         raise ValueError("a duration >= 0")
     return api.Duration(found)

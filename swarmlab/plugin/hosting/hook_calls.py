@@ -32,15 +32,13 @@ from swarmlab.plugin.hosting.hook_implementations import (
     HookImplementations,
 )
 from swarmlab.plugin.hosting.measure_names import MeasureNames
-from swarmlab.plugin.hosting.muting import call_muted
-from swarmlab.plugin.hosting.plain.view_reader import is_sample
 from swarmlab.plugin.hosting.plugin_notes import PluginNotes, is_shipped
 from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
 )
-from swarmlab.plugin.hosting.result_forms import check_type
+from swarmlab.plugin.hosting.result_forms import check_type, fill_undefined, find_refused, to_scores
 from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.plugin.hosting.validation import (
     call_located,
@@ -179,11 +177,12 @@ class HookCalls:
         """Return the scores of the group's strategy, then those of each plugin."""
         strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
         parts: list[Scores] = []
+        check = partial(_check_scores, group, view)
         if (own := find_own_score(strategy)) is not None:
-            for _, scores in self._call_hooks((own,), "score", validate_scores, group, view):
+            for _, scores in self._call_hooks((own,), "score", check, group, view):
                 parts.append(replace(scores, decides=False) if scores.decides else scores)  # It breaks the ties.
         if scorers:
-            parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view))
+            parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", check, group, view))
         return tuple(parts)
 
     def cost(self, contents: NodeContents, view: ClusterView) -> Floats:
@@ -308,8 +307,6 @@ class HookCalls:
             is_own = not is_shipped(one.function)
             if self.recall is not None and group is not None and view is not None:
                 call = partial(self.recall, one, group, view, call)
-            if is_own and group is not None and is_sample(group):
-                call = partial(call_muted, call)
             if is_own or hook != "score":  # Shipped strategies read labels that a cluster need not have.
                 call = partial(self.plugin_notes.record, one.plugin, call)
             result = self.caller.call(
@@ -338,6 +335,18 @@ def _select_terms(group: Group, given: object, nodes: int, plugin: str) -> tuple
             record_name("node label", key.lower() not in NODE_KEYS and key)
     names = list_service_names(group)
     return tuple(term for term in terms if not term.owner or term.owner in names)
+
+
+def _check_scores(group: Group, view: ClusterView, given: object, nodes: int, plugin: str) -> Scores:
+    """Return `validate_scores`. A node that takes no task of the group may have NaN."""
+    try:
+        return validate_scores(given, nodes, plugin)
+    except InvalidResult:
+        values = (scores := to_scores(given)).values
+        is_column = isinstance(values, np.ndarray) and values.shape == (nodes,) and values.dtype.kind == "f"
+        if not is_column or not find_refused(group, view)[np.isnan(values)].all():
+            raise
+        return validate_scores(replace(scores, values=fill_undefined(values)), nodes, plugin)
 
 
 def _join_scores(results: Iterable[tuple[str, Scores]]) -> Iterable[Scores]:

@@ -19,6 +19,7 @@ from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
+from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused
 from swarmlab.plugin.hosting.shortcuts import find_changing, is_stateless, is_stateless_plugin, places_in_order
 from swarmlab.plugin.hosting.validation import LARGEST_SCORE, validate_refusals, validate_scores
 from swarmlab.plugin.strategy import Strategy
@@ -113,10 +114,9 @@ class GroupLadders:
         if self._hooks[function] == _FILTER:
             return validate_refusals(Refusals(values == 0, ladder.reason), len(values), function.plugin)
         if (unknown := np.isnan(values)).any():
-            refused = np.logical_or.reduce([each.mask for each in view.refusals(group)], initial=False)
-            if unknown.all() or (unknown & ~refused).any():
+            if unknown.all() or (unknown & ~find_refused(group, view)).any():
                 return call()
-            values[unknown] = values[~unknown].min()
+            values = fill_undefined(values)
         return validate_scores(Scores(values, ladder.weight, decides=ladder.decides), len(values), function.plugin)
 
     @property

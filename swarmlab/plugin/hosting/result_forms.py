@@ -11,7 +11,21 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Limit, Move, Moves, Placement, Plan, Refusals, Scores, Term, Terms, UnmovedService
+from swarmlab.plugin.decisions import (
+    Flags,
+    Floats,
+    Limit,
+    Move,
+    Moves,
+    Placement,
+    Plan,
+    Refusals,
+    Scores,
+    Term,
+    Terms,
+    UnmovedService,
+)
+from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.objects import NodeView, TaskView
 from swarmlab.plugin.terms import parse_term, to_node_key, to_service_text
@@ -177,3 +191,18 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "swarmlab_affinity": to_terms,
     "swarmlab_cost": lambda given: _to_array(given, float),
 }
+
+
+def find_refused(group: Group, view: ClusterView) -> Flags:
+    """Return the nodes that take no task of the group, and so need no score."""
+    refused = np.zeros(len(view.nodes), np.bool_)
+    for each in view.refusals(group):
+        refused |= each.mask
+    return refused
+
+
+def fill_undefined(scores: Floats) -> Floats:
+    """Return the scores with the lowest one in place of each NaN."""
+    if not (undefined := np.isnan(scores)).any():
+        return scores
+    return np.where(undefined, 0.0 if undefined.all() else scores[~undefined].min(), scores)

@@ -19,8 +19,8 @@ class PlanShortcuts(NamedTuple):
     is_stateless: bool
     #: As `Strategy.places_in_order`.
     places_in_order: bool
-    #: Some strategies read the scores of a group without room, unless it has a job.
-    has_stateless_scorers: bool
+    #: A group without room changes no scorer. Some strategies read its scores, unless it has a job.
+    spares_scorers: bool
     #: Plugins may refuse tasks that have room.
     has_filters: bool
 
@@ -72,10 +72,13 @@ def find_shortcuts(cls: type[Strategy], hooks: HookImplementations) -> PlanShort
     def are_stateless(functions: Iterable[HookFunction]) -> bool:
         return all(is_stateless_plugin(hooks.plugins[function.plugin]) for function in functions)
 
-    filters = (*hooks.filters, *hooks.limits, *hooks.gangs)
     has_stateless_scorers = are_stateless((*hooks.scorers, *hooks.costs))
     shortcuts = PlanShortcuts(
-        is_stateless(cls) and has_stateless_scorers, places_in_order(cls), has_stateless_scorers, bool(filters)
+        is_stateless(cls) and has_stateless_scorers and are_stateless(hooks.filters),
+        places_in_order(cls),
+        spares_scorers=has_stateless_scorers or (bool(hooks.scorers) and places_singly(cls)),
+        has_filters=bool(hooks.filters or hooks.limits or hooks.gangs),
     )
-    is_safe = (shortcuts.is_stateless or shortcuts.places_in_order) and are_stateless((*filters, *hooks.affinities))
-    return shortcuts if is_safe else None
+    # No filter is called for a task without room. Plain terms follow from the service alone.
+    others = (*hooks.limits, *hooks.gangs, *(each for each in hooks.affinities if not each.is_plain))
+    return shortcuts if (shortcuts.is_stateless or shortcuts.places_in_order) and are_stateless(others) else None

@@ -184,6 +184,8 @@ class StepwisePlanner:
                         ladders.follow(view, held, left)
                     if changing:
                         rest = replace(group, count=group.count - count + left)
+                        if not view.needs_filters(rest):
+                            break
                         refusals = [*fixed, *self._calls.filter(rest, view, changing)]
                 tied = None if tied_room is None else held < tied_room
                 # The first task and the last one take a step, which adds the notes.
@@ -230,8 +232,8 @@ class StepwisePlanner:
             return None
         if tied is not None and (room & (tied | (wanted > 0))).any():
             best = room & (tied | (wanted > 0))
-        if (ranks := view.deciding_ranks(group)) is not None:
-            best = best & (ranks == ranks[best].min())
+        for key in view._list_deciding_keys(group):
+            best = best & (key == key[best].min())
         if (wanted := wanted * best).max() > 0:
             planned = Placement(group.id, np.array([wanted.argmax()]), np.ones(1, np.int64))
             return self._examine(group, view, step.capacity(one), planned)

@@ -23,6 +23,10 @@ class StepwiseView(ClusterView):
         """Return whether `after_steps` has got this placement."""
 
     @abstractmethod
+    def needs_filters(self, group: Group) -> bool:
+        """Return False for pending tasks that fit nowhere, or for a job that does not fit as a whole."""
+
+    @abstractmethod
     def read_filters(self, group: Group) -> Sequence[Refusals]:
         """Return the results of the plugins' filters."""
 

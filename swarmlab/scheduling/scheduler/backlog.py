@@ -118,7 +118,7 @@ class Backlog:
         `table` returns the nodes after the plans so far.
         """
         refusals = ShapeRefusals(table(), is_stateless=shortcuts.is_stateless)
-        if self._shapeless or (self._services and not shortcuts.has_stateless_scorers):
+        if self._shapeless or (self._services and not shortcuts.spares_scorers):
             yield _batches_of(self._order)
         elif not self._can_split(shortcuts):
             has_room = not all(entry.shape and refusals[entry.shape] for entry in self._order)

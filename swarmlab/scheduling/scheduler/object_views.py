@@ -1,5 +1,7 @@
 """Converts services and tasks of the store to what strategies see of them."""
 
+import itertools
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -11,9 +13,15 @@ from swarmlab.plugin import (
     ServiceView,
     TaskView,
 )
+from swarmlab.plugin.groups import to_limits
+from swarmlab.plugin.views import ServiceChanges, ServiceMapping
 from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.scheduler.columns.demand import reservation_of
 from swarmlab.scheduling.scheduler.run_times import run_time
+
+#: Most functions of plugins that get only the changes of the services.
+MOST_READERS = 32
+_STAMPS = itertools.count(1)
 
 
 def to_service_view(service: api.Service) -> ServiceView:
@@ -34,6 +42,7 @@ def to_service_view(service: api.Service) -> ServiceView:
         is_node_bound=is_node_bound(service),
         image=spec.task.container.image if spec.task.container is not None else "",
         reservation=to_reservation(spec.task.resources),
+        limits=to_limits(spec.task.resources),
     )
 
 
@@ -54,7 +63,43 @@ def to_task_view(task: api.Task, now: api.Instant) -> TaskView:
         image=task.spec.container.image if task.spec.container is not None else "",
         run_time=run_time(task, now),
         kind=None if task.service_id else task.service_annotations,
+        limits=to_limits(task.spec.resources),
+        uptime=_find_uptime(task, now),
     )
+
+
+def _find_uptime(task: api.Task, now: api.Instant) -> api.Duration:
+    since = task.status.applied_at or task.status.timestamp or task.meta.created_at or now
+    return api.Duration(max(0, now - since) if task.status.state is api.TaskState.RUNNING else 0)
+
+
+class ServiceViewCache:
+    """Converts each version of a service once, and finds the changes since a reader's last call."""
+
+    def __init__(self) -> None:
+        self._last: dict[api.ServiceId, tuple[api.Service, ServiceView]] = {}
+        #: {stamp of a reader: the services that it has}
+        self._sent: dict[int, dict[api.ServiceId, ServiceView]] = {}
+
+    def convert(self, services: Iterable[api.Service]) -> ServiceMapping:
+        """Return `to_service_view` of all services of a cluster."""
+        find = self._last.get
+        self._last = {
+            one.id: last if (last := find(one.id)) and last[0] is one else (one, to_service_view(one))
+            for one in services
+        }
+        return ServiceMapping({key: last[1] for key, last in self._last.items()})
+
+    def list_changes(self, services: Mapping[api.ServiceId, ServiceView], since: int) -> ServiceChanges:
+        """Return `ClusterView._list_service_changes` for a result of `convert`."""
+        old, stamp = self._sent.pop(since, None), next(_STAMPS)
+        new = self._sent[stamp] = dict(services)
+        if len(self._sent) > MOST_READERS:
+            del self._sent[min(self._sent)]
+        if old is None:
+            return stamp, tuple(new.values()), None
+        changed = tuple([one for key, one in new.items() if old.pop(key, None) is not one])
+        return stamp, changed, tuple(old)
 
 
 class TaskViewCache:
@@ -71,7 +116,10 @@ class TaskViewCache:
             last = self._slots[key] = task, to_task_view(task, now), now
             return last[1]
         return replace(
-            last[1], age=now - (task.meta.created_at or now), run_time=max(0, last[1].run_time + now - last[2])
+            last[1],
+            age=now - (task.meta.created_at or now),
+            run_time=max(0, last[1].run_time + now - last[2]),
+            uptime=_find_uptime(task, now),
         )
 
 

@@ -74,7 +74,7 @@ class StepPlacer:
             elif step.stage is Stage.MOVES:
                 fits = view.takes_move(group, place, goes_ahead=MOVE_AHEAD in task.annotations.labels)
             else:
-                fits = view.capacity(group)[place] > taken[place]
+                fits = view.capacity(group)[place] > taken[place] and (not group.job or view.needs_filters(group))
             if fits:
                 places[task.id], taken[place] = place, taken[place] + 1
         if places:

@@ -15,7 +15,6 @@ from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
-from swarmlab.scheduling.scheduler.filters import resource_capacity
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks
 from swarmlab.scheduling.scheduler.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.refusals import (
@@ -35,6 +34,7 @@ class SchedulingRound:
     """One scheduling round: all decisions on one view."""
 
     def __init__(self, columns: NodeColumns, view: SchedulerView, host: Host, history: DecisionHistory | None) -> None:
+        view.begin_round()
         self.changes = RoundChanges(columns, view, host, history)
         #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
         self.retry_after: api.Duration | None = None
@@ -92,7 +92,7 @@ class SchedulingRound:
         if unplaced.shortage and predecessor_of(unplaced.batch.tasks[0]):
             return True  # The other members of its gang may be placed in a later step.
         has_rules = hooks.filters or hooks.limits or (strategy and has_plain_form(strategy.place))
-        return bool(has_rules and resource_capacity(unplaced.group, self.changes.view.table).any())
+        return bool(has_rules and self.changes.view.needs_filters(unplaced.group))
 
     def _needs_reason(self, unplaced: UnplacedTasks) -> bool:
         (group, batch, strategy, shortage), changes = unplaced, self.changes

@@ -29,6 +29,7 @@ from swarmlab.plugin.hosting.shortcuts import find_changing
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
+from swarmlab.plugin.views import ServiceChanges
 from swarmlab.scheduling.allocator import future_networks
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
@@ -125,6 +126,9 @@ class StoreReads(StepwiseView):
             return tuple(self.services.values())
         stored = map(self.snapshot.service, self._root.base.find_services(name, stack))
         return tuple(map(to_service_view, filter(None, stored)))
+
+    def _list_service_changes(self, since: int) -> ServiceChanges:
+        return self._root.service_cache.list_changes(self.services, since)
 
     def _to_id(self, service: str) -> api.ServiceId:
         return to_only_service(service, self._root.base.find_services(service))

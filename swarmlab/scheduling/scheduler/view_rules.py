@@ -102,8 +102,17 @@ class PlacementRules(StoreReads):
             return ()
         cached = self._cache_of(group)
         if cached.filtered is None:
-            cached.filtered = self._root.host.filter(group, self)
+            cached.filtered = self._root.host.filter(group, self) if self.needs_filters(group) else ()
         return cached.filtered
+
+    def begin_round(self) -> None:
+        """Call the plugins' filters only for tasks that fit somewhere, on this view and on its branches."""
+        self._root.is_of_round = True
+
+    def needs_filters(self, group: Group) -> bool:
+        if not (self._root.is_of_round and group.arrived):
+            return True
+        return bool(filters.resource_capacity(group, self.table).sum() >= (group.count if group.job else 1))
 
     def find_tied_room(self, group: Group) -> Ints | None:
         ties = (each for each in self.binding_terms(group) if each.term.hard and not each.term.avoid)

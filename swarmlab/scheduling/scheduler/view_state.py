@@ -21,13 +21,13 @@ from swarmlab.plugin import (
     ServiceView,
     TaskView,
 )
-from swarmlab.plugin.views import EqualTargets, ServiceMapping
+from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.branches import BranchCache, View
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
-from swarmlab.scheduling.scheduler.object_views import TaskViewCache, to_service_view
+from swarmlab.scheduling.scheduler.object_views import ServiceViewCache, TaskViewCache
 from swarmlab.scheduling.scheduler.run_times import load_run_times
 from swarmlab.scheduling.scheduler.tied_groups import FollowingGroup
 from swarmlab.scheduling.scheduler.unchecked_tasks import list_unchecked
@@ -72,6 +72,8 @@ class SharedViewState(Generic[View]):
         self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
         self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
         self.has_filters = bool(host.hooks.filters)
+        #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.
+        self.is_of_round = False
         #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
         self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
         self.move_rules = MoveRules()
@@ -110,9 +112,11 @@ class SharedViewState(Generic[View]):
     @cached_property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
         table = self.base.view.table(api.Service)
-        return self.base.facts.get(
-            "services", lambda: ServiceMapping({one.id: to_service_view(one) for one in table.rows()}), table
-        )
+        return self.base.facts.get("services", lambda: self.service_cache.convert(table.rows()), table)
+
+    @property
+    def service_cache(self) -> ServiceViewCache:
+        return self.base.facts.get("service views", ServiceViewCache)
 
     @cached_property
     def service_groups(self) -> dict[api.ServiceId, Group]:

@@ -187,6 +187,10 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     memory: str = "0"
     #: Generic resources that each task reserves, such as `gpu=1`.
     generic: str = ""
+    #: CPU limit of each task, for plugins to read; 0 means none. It does not cap `usage`.
+    limit_cpus: float = 0
+    #: The same for memory.
+    limit_memory: str = "0"
     #: What each task that runs this `image` really uses. If a scenario has any usage, strategies and plugins get a
     #: sample of each running task every ten seconds, and `--workload` reports overload.
     usage: UsageEntry | None = None
@@ -225,16 +229,18 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
         }
         if self.mode not in modes:
             raise api.InvalidSpec(f"mode {self.mode!r} of service {name}: wanted one of {', '.join(modes)}")
+        limits = api.Resources(parse_cpus(str(self.limit_cpus)), parse_bytes(self.limit_memory))
         return api.ServiceSpec(
             annotations=api.Annotations(name=name, labels=self.labels),
             task=api.TaskSpec(
                 container=api.ContainerSpec(image=self.image),
                 resources=api.ResourceRequirements(
+                    limits=limits if limits != api.Resources() else None,
                     reservations=api.Resources(
                         nano_cpus=parse_cpus(str(self.cpus)),
                         memory_bytes=parse_bytes(self.memory),
                         generic=parse_generic_resources(self.generic),
-                    )
+                    ),
                 ),
                 restart=self.restart.policy(),
                 placement=api.Placement(

@@ -54,8 +54,10 @@ def find_rejected(
 ) -> RejectedTasks:
     """Return the tasks that fit on no machine, and all tasks of the jobs that do not fit as a whole.
 
-    `specs` has the spec of each kind, `arrives` whether each task arrives within the run.
+    `specs` has the spec of each kind, `arrives` whether each task arrives within the run. Plugins have no part in this,
+    so all arms of an A/B test get the same tasks.
     """
+    host = Host(host.strategy)
     counts = np.bincount(trace.kind[arrives], minlength=len(specs))
     wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
     refused = find_unplaceable(wanted, nodes, host, [kind.labels for kind in trace.kinds])

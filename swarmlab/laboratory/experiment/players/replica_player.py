@@ -3,14 +3,16 @@
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 
+import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.manager.controlapi import create_service, scale_service
+from swarmlab.control_plane.manager.controlapi import create_service, remove_service, scale_service
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import service_spec
 from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.trace import STACK_SERVICES
 from swarmlab.scheduling.facts.task_states import SlotKey, age_key, is_live
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 
@@ -20,7 +22,8 @@ class ReplicaPlayer:
 
     At its end, the orchestrator selects the replica that stops. It prefers those that do not run, so while some have
     not started, the player selects the oldest. Of a kind that is a service only because of its labels or its limit per
-    node, it selects the one whose lifetime has ended.
+    node, it selects the one whose lifetime has ended. A service is removed when its last replica ends, unless a stack
+    declares it.
 
     Args:
         trace: The trace.
@@ -39,6 +42,8 @@ class ReplicaPlayer:
         self._unstarted: dict[api.ServiceId, deque[int]] = {}
         #: {service: indexes of the replicas that have arrived and not ended, as an ordered set}
         self.present: dict[api.ServiceId, dict[int, None]] = {}
+        #: For each kind, its tasks that have not ended, also the future ones.
+        self._left: list[int] = np.bincount(trace.kind).tolist()
         #: {time: {kind: {index of a replica that ends then: its slot}}}
         self._shrinks: dict[api.Instant, dict[int, dict[int, int]]] = {}
 
@@ -104,6 +109,11 @@ class ReplicaPlayer:
             service, slots = self._services[kind], list(ending.values())
             for number in ending:
                 del self.present[service][number]
+            self._left[kind] -= len(slots)
+            if not self._left[kind] and self._trace.kinds[kind].name not in self._trace.about.get(STACK_SERVICES, ()):
+                changes += remove_service(self._control_plane.view, service)[0]
+                del self._services[kind], self._unstarted[service], self.present[service]
+                continue
             changes += self._scale(service, -len(slots))
             if not self._trace.kinds[kind].service and self._replicas(service)[1] > len(slots):
                 changes += self._remove(service, len(slots), slots)

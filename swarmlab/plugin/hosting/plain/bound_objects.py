@@ -1,12 +1,12 @@
 """The classes of the objects that plain code gets. They read the cluster through the reader of the running call.
 
-A *stand-in* is a task that is not stored on a node: one that is being placed, or one that a goal or a metric assumes.
+A *stand-in* is a task that is not stored on a node: one that is being placed, or one that a goal assumes.
 A member that is unknown for it raises an error.
 """
 
 from collections.abc import Callable
 from enum import IntEnum
-from functools import lru_cache
+from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, NoReturn, TypeVar
 
@@ -18,6 +18,9 @@ from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 _C = TypeVar("_C", bound=type)
 _NO_ID = "it reads task.id of a task that is being placed, which is empty until the task has its node"
 _NO_NAME = "it reads task.name of a replica that is being placed, which has no slot yet; use task.service"
+_HAS_WAITED = "it reads age_seconds of a task that was pending, which includes that wait; uptime_seconds does not"
+#: A shorter wait, or one below a tenth of the age, gets no note.
+NOTED_WAIT = 10 * api.SECOND
 
 
 def _with_members(**members: Callable[[Any], object]) -> Callable[[_C], _C]:
@@ -49,9 +52,16 @@ def _read_age(bound: Any) -> int:
     return age
 
 
-def _read_run_time(task: Any) -> int:
-    passed: int = task._reader.read_time() - task._seen_at
-    return task._stored.run_time + passed if task._stored.state == api.TaskState.RUNNING else 0
+def _read_running(member: str, task: Any) -> int:
+    since: int = getattr(task._stored, member) + task._reader.read_time() - task._seen_at
+    return since if task._stored.state == api.TaskState.RUNNING else 0
+
+
+def _read_task_age(task: Any) -> int:
+    age, stored = _read_age(task), task._stored
+    if stored.node_id and stored.age - stored.uptime > max(NOTED_WAIT, age // 10):
+        record_remark(_HAS_WAITED)
+    return age
 
 
 def _has_slots(task: Any) -> bool:
@@ -148,7 +158,8 @@ class BoundKind(BoundService, frozen=True):
         return [task for task in self._reader.list_tasks() if task.service == self.name]
 
 
-@_with_members(age=_read_age, run_time=_read_run_time, image=_read_image)
+@_with_members(age=_read_task_age, image=_read_image)
+@_with_members(run_time=partial(_read_running, "run_time"), uptime=partial(_read_running, "uptime"))
 class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
     """A stored task. It lasts until a task of its node changes."""
 
@@ -169,25 +180,21 @@ class PlacedTask(BoundTask, frozen=True):
         return f"<task {self.service} on {node}, {self.cpus:g} cores and {self.memory_gib:g} GiB>"
 
 
-@_lacking("a task that a goal or a metric assumes", "age", "run_time")
+@_lacking("a task that a goal assumes", "age", "run_time", "uptime")
 class AssumedTask(PlacedTask, frozen=True):
-    """The stand-in for a task of a goal's candidate, or for the typical task of a metric."""
+    """The stand-in for a task of a goal's candidate."""
 
 
 @_lacking("an assumed task without a service", "service", "name", "labels", "image")
-class NamelessTask(AssumedTask, frozen=True):
-    """The stand-in of which only the size is known."""
+@_lacking(
+    "a task without a service in swarmlab_cost; node.cpus - node.free_cpus has the cores of all tasks",
+    *("reservation", "limits", "cpus", "memory_gib"),
+)
+class SizelessTask(AssumedTask, frozen=True):
+    """The stand-in of which a goal knows only that it is there."""
 
     def __repr__(self) -> str:
         return "<task without a service>"
-
-
-@_lacking(
-    "a task without a service in swarmlab_cost; node.cpus - node.free_cpus has the cores of all tasks",
-    *("reservation", "cpus", "memory_gib"),
-)
-class SizelessTask(NamelessTask, frozen=True):
-    """The stand-in of which a goal knows only that it is there."""
 
 
 class _EnumWord(str):

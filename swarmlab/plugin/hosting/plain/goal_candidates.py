@@ -44,9 +44,10 @@ class CandidateReader(ViewReader):
         counts = contents.counts[:, self._number].tolist()
         node = objects.nodes.all[contents.node.item(self._number)].id
         blank = replace(TaskView.of_group(Group(id=""), node), kind=None)
-        for service in (objects.services.by_id[each] for each, row in self._rows.items() if counts[row]):
+        for service in (objects.services.read_all()[each] for each, row in self._rows.items() if counts[row]):
             if not service.is_node_bound:
                 task = replace(blank, service=service.id, reservation=service.reservation, image=service.image)
+                task = replace(task, limits=service.limits)
                 tasks += [objects.bind_task(task, cls=AssumedTask)] * counts[self._rows[service.id]]
         others = int(contents.tasks[self._number]) - len(tasks)
         return tasks + [objects.bind_task(blank, cls=SizelessTask)] * others if others else tasks

@@ -142,8 +142,7 @@ class NodeCases:
                 reader.read_tasks()
                 lengths: Ints = reader.objects.nodes.lengths[places] + levels
                 return lengths if member == "length" else np.where(lengths, np.arange(len(places)), -1)
-        count = reader.count_total if member == "total" else reader.count_free
-        units: _Column = np.array([count(at, argument) for at in range(len(table))])[places]
+        units: _Column = reader.read_units(argument, is_free=member == "free")[places]
         if member == "total" or not levels.any():
             return units
         if need.devices or (need.generic and argument in table.device_families):

@@ -4,8 +4,9 @@ import inspect
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import repeat, zip_longest
+from itertools import compress, repeat, zip_longest
 from numbers import Real
 from typing import Any
 
@@ -19,9 +20,9 @@ from swarmlab.plugin.hosting.named_values import list_keys
 from swarmlab.plugin.hosting.plain.goal_candidates import CandidateReader
 from swarmlab.plugin.hosting.plain.node_probe import NodeCases, SharedResults
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
-from swarmlab.plugin.hosting.plain.view_reader import ViewReader, is_sample
+from swarmlab.plugin.hosting.plain.view_reader import ViewReader
 from swarmlab.plugin.hosting.purity import find_doubt
-from swarmlab.plugin.hosting.result_forms import resolve_moves, to_moves
+from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused, resolve_moves, to_moves
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.objects import NodeView
 from swarmlab.plugin.plain_cluster import PlainCluster
@@ -45,7 +46,7 @@ LONGEST_LADDER = 0.25
 READS_OTHERS = "it reads other nodes, measured usage or, as a filter, a time"
 NEEDS_NODES = "it is slow, fails for some nodes, or uses a node itself, as in `node == other`"
 #: A score may raise these for a node that is refused.
-_EXCUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+_EXCUSABLE = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
 #: The result of such a call.
 _FAILED = object()
 
@@ -121,7 +122,7 @@ class PlainCalls:
             return None
 
     def _share_calls(self, arguments: Mapping[str, Any], group: Group, places: Ints) -> SharedResults | None:
-        """Return the results of a pure function for these nodes, if that saves many calls, and none of them fails."""
+        """Return the results of a pure function for these nodes, if that saves many calls."""
         self._unshared -= 1
         if len(places) < LEAST_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
             return None
@@ -129,7 +130,7 @@ class PlainCalls:
         cost = 1 if "cluster" in self._names else PROBE_COST
         shared = self._call_probes(arguments, cases, lambda classes: cost * classes > len(places))
         self._unshared = UNSHARED_CALLS if shared is None and cost > 1 else 0
-        return None if shared is None or any(each is _FAILED for each in shared.results) else shared
+        return shared
 
     def _check_results(self, results: Sequence[Any], places: Iterable[int], kinds: Any, wanted: str) -> None:
         for at, result in zip(places, results, strict=True):
@@ -140,15 +141,6 @@ class PlainCalls:
 
     def filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals | None:
         """Refuse the nodes for which the function returns False. Its docstring is the reason."""
-        try:
-            return self._filter(group, view, options)
-        except Exception:
-            # It needs what only a real task has, and its faults show with those.
-            if is_sample(group) and "task" in self._names:
-                return None
-            raise
-
-    def _filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals:
         arguments, places, function = self._prepare(view, group, options=options), self._list_usable(), self.function
         refused = np.zeros(len(self._objects.reader.table), np.bool_)
         shared = self._share_calls(arguments, group, places)
@@ -173,32 +165,45 @@ class PlainCalls:
         arguments, places = self._prepare(view, group, options=options), self._list_usable()
         shared = self._share_calls(arguments, group, places)
         scores = None if shared is None else self._spread_scores(shared, places)
-        if scores is None:
-            function, results, failed = self.function, list[Any](), list[int]()
-            for each in self._list_calls(arguments, places):
-                try:
-                    results.append(function(*each) or 0)
-                except _EXCUSABLE:
-                    # A score may rely on the filters, as in kube-scheduler. Moves also need that of a full node.
-                    failed.append(len(results) + len(failed))
-                    if not any(refusal.mask[places[failed[-1]]] for refusal in view.refusals(group)):
-                        raise
-            places = np.delete(places, failed) if failed else places
-            scores = self._to_scores(results, places)
-        values = np.full(len(self._objects.reader.table), scores.min() if len(scores) else 0.0)
+        if scores is None or not _are_refused(places[np.isnan(scores)], group, view):
+            scores = self._score_each(arguments, places, group, view)
+        values = np.full(len(self._objects.reader.table), np.nan)
         values[places] = scores
-        return Scores(values, decides=True)
+        return Scores(fill_undefined(values), decides=True)
+
+    def _score_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: ClusterView) -> Floats:
+        """Call the function for each node, since moves also need the score of a full one.
+
+        A score may rely on the filters, as in kube-scheduler. If it fails for a refused node, the result has NaN.
+        """
+        function, results = self.function, list[Any]()
+        for each in self._list_calls(arguments, places):
+            try:
+                results.append(function(*each) or 0)
+            except _EXCUSABLE:
+                if not _are_refused(places[[len(results)]], group, view):
+                    raise
+                results.append(_FAILED)
+        with suppress(InvalidResult):
+            return self._to_scores(results, places)
+        counts = ~(np.array([*map(_is_undefined, results)]) & find_refused(group, view)[places])
+        scores = np.full(len(places), np.nan)
+        scores[counts] = self._to_scores([*compress(results, counts)], places[counts])
+        return scores
 
     def _spread_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
         """Return the score of each case, NaN if its call has failed; None if a result is not valid."""
-        kinds = {type(entry) for each in shared.results for entry in (each if type(each) is tuple else (each,))}
-        if not kinds <= {bool, int, float, type(None), object}:
-            return None
-        has_result = np.array([each is not _FAILED for each in shared.results], np.bool_)
-        scores = np.full(len(has_result), np.nan)
+        results, has_result = shared.results, np.ones(len(shared.results), np.bool_)
         try:
-            results = [each or 0 for each in shared.results if each is not _FAILED]
-            scores[has_result] = self._to_scores(results, places[shared.firsts[has_result]])
+            if {*map(type, results)} <= {bool, int, float}:
+                return np.array(results, np.float64).take(shared.classes)
+            kinds = {type(entry) for each in results for entry in (each if type(each) is tuple else (each,))}
+            if not kinds <= {bool, int, float, complex, type(None), object}:
+                return None
+            if kinds & {complex, object}:
+                has_result = ~np.array([*map(_is_undefined, results)])
+            scores, defined = np.full(len(results), np.nan), [each or 0 for each in compress(results, has_result)]
+            scores[has_result] = self._to_scores(defined, places[shared.firsts[has_result]])
         except (InvalidResult, OverflowError):
             return None  # The calls for the real nodes name the first one with such a result.
         spread: Floats = scores[shared.classes]
@@ -269,12 +274,7 @@ class PlainCalls:
     def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:
         """Return the terms for the service of the group."""
         arguments, reader = self._prepare(view, group, options=options), self._objects.reader
-        try:
-            return self._call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
-        except Exception:
-            if is_sample(group):  # As for a filter.
-                return None
-            raise
+        return self._call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
 
     def measure(self, view: ClusterView, options: Mapping[str, Any]) -> Any:
         """Return the measures."""
@@ -305,3 +305,14 @@ class PlainCalls:
                 self._check_results([cost], key[:1], Real | np.bool_, _NUMBER)
                 self._costs[key] = cost
         return np.array([self._costs[key] for key in keys], np.float64)
+
+
+def _is_undefined(score: Any) -> bool:
+    """Return whether a call has failed, or has returned NaN or the root of a negative number."""
+    if type(score) is tuple:
+        return any(map(_is_undefined, score))
+    return score is _FAILED or isinstance(score, complex) or (isinstance(score, Real) and math.isnan(score))
+
+
+def _are_refused(places: Ints, group: Group, view: ClusterView) -> bool:
+    return not len(places) or bool(find_refused(group, view)[places].all())

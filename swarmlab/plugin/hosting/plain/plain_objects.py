@@ -51,22 +51,21 @@ class PlainObjects(Generic[_R]):
         self._list_keys = list_keys
         #: As `ClusterView._serials`.
         self.serials = 0, 0, 0
+        #: The objects for the last serials of nodes. The scheduler and the rebalancer have their own, and call in turn.
+        self._kept: dict[int, tuple[_NodeObjects, _ServiceObjects]] = {}
         #: The usage of the tasks, once it was read from this version of the cluster.
         self.task_usage: Mapping[api.TaskId, TaskUsage] | None = None
 
     def follow(self, reader: _R) -> None:
         """Let the objects show the view of this reader from now on."""
         self.reader, serials = reader, reader.view._serials
-        same_view, same_nodes, same_services = (
-            new and new == old for new, old in zip(serials, self.serials, strict=True)
-        )
-        self.serials = serials
-        if not same_view:
+        if not serials[0] or serials[0] != self.serials[0]:
             self.task_usage = None
-        if not same_nodes:
-            self.nodes = _NodeObjects(self)
-        if not same_services:
-            self.services = _ServiceObjects(self)
+        self.serials = serials
+        self.nodes, self.services = self._kept.pop(serials[1], None) or (_NodeObjects(self), _ServiceObjects(self))
+        if serials[1]:
+            self._kept = dict([*self._kept.items()][-1:]) | {serials[1]: (self.nodes, self.services)}
+        self.services.follow(serials[2])
 
     @cached_property
     def _keys(self) -> Container[str]:
@@ -101,7 +100,7 @@ class PlainObjects(Generic[_R]):
             name, size = task.kind.name, task.reservation
             kind = ServiceView(id=task.service, name=name, labels=task.kind.labels, image=task.image, reservation=size)
             service = self.bind_service(kind)
-        service = service or self.services.by_id.get(task.service) or self.reader.find_service(task.service)
+        service = service or self.services.read_all().get(task.service) or self.services.find(task.service)
         return self.bind(
             cls or (BoundTask if task.id else PlacedTask),
             task,
@@ -112,18 +111,46 @@ class PlainObjects(Generic[_R]):
 
 
 class _ServiceObjects:
-    """What holds until a service changes."""
+    """The services. Each object lasts until its service changes."""
 
     def __init__(self, objects: PlainObjects[Any]) -> None:
         self._objects = objects
         #: {(name, stack): ids}
         self.ids: dict[tuple[str, str], list[api.ServiceId]] = {}
         #: Those that were read one by one.
-        self.found: dict[api.ServiceId, ServiceView] = {}
+        self._found: dict[api.ServiceId, ServiceView] = {}
+        self._all: dict[api.ServiceId, ServiceView] = {}
+        #: As in `ClusterView._serials` and `_list_service_changes`; and whether `_all` is that of the serial.
+        self._serial, self._stamp, self._is_current = 0, 0, False
+        #: How often a service has got another name or other labels. Its tasks have copies of them.
+        self.renames = 0
 
-    @cached_property
-    def by_id(self) -> dict[api.ServiceId, ServiceView]:
-        return {each.id: self._objects.bind_service(each) for each in self._objects.reader.view._find_services()}
+    def follow(self, serial: int) -> None:
+        """Go on to the services with this serial."""
+        if serial != self._serial:
+            self._serial, self._is_current, self.ids, self._found = serial, False, {}, {}
+
+    def find(self, service: api.ServiceId) -> ServiceView:
+        """Return the service with this id. One that was removed has no name."""
+        if self._is_current and service in self._all:
+            return self._all[service]
+        if service not in self._found:
+            found = self._objects.reader.view._find_services(service) if service else ()
+            self._found[service] = self._objects.bind_service(found[0] if found else ServiceView(id=service))
+        return self._found[service]
+
+    def read_all(self) -> Mapping[api.ServiceId, ServiceView]:
+        """Return all services, by id."""
+        if not self._is_current:
+            stamp, changed, removed = self._objects.reader.view._list_service_changes(self._stamp)
+            known = {} if removed is None else dict(self._all)
+            for service in removed or ():
+                del known[service]
+            for new in map(self._objects.bind_service, changed):
+                old, known[new.id] = self._all.get(new.id, new), new
+                self.renames += old.name != new.name or old.labels != new.labels
+            self._all, self._stamp, self._is_current = {key: known[key] for key in sorted(known)}, stamp, True
+        return self._all
 
 
 class _NodeObjects:
@@ -143,8 +170,8 @@ class _NodeObjects:
         self._counts = np.zeros(len(self.lengths), np.int32)
         #: As in `ClusterView._list_node_tasks`.
         self._stamp = 0
-        #: The services whose names and labels the tasks have.
-        self._services: Mapping[api.ServiceId, ServiceView] = {}
+        #: `_ServiceObjects.renames` when the tasks were read.
+        self._renames = 0
 
     @cached_property
     def all(self) -> list[NodeView]:
@@ -166,11 +193,9 @@ class _NodeObjects:
     def update_tasks(self) -> None:
         """Read the lists of tasks that differ in the present view."""
         objects = self._objects
-        if (services := objects.services.by_id) is not self._services:
-            pairs = ((old, services.get(each, old)) for each, old in self._services.items())
-            if any(old.name != new.name or old.labels != new.labels for old, new in pairs):
-                self._stamp = 0
-            self._services = services
+        objects.services.read_all()
+        if self._renames != objects.services.renames:
+            self._renames, self._stamp = objects.services.renames, 0
         since = self._stamp
         self._stamp, changed = objects.reader.view._list_node_tasks(since)
         for at in () if since else [*self.tasks]:

@@ -8,17 +8,12 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Moves
 from swarmlab.plugin.groups import Group, Reservation
-from swarmlab.plugin.hosting.plain.bound_objects import AssumedTask, NamelessTask, PlacedTask
+from swarmlab.plugin.hosting.plain.bound_objects import PlacedTask
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.names import ServiceName, find_stack
 from swarmlab.plugin.nodes import TableReader, TaskUsage, Usage
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 from swarmlab.plugin.views import ClusterView
-
-
-def is_sample(group: Group) -> bool:
-    """Return whether the group only stands for a kind or a size of task, as for the metrics."""
-    return not (group.service or group.arrived)
 
 
 class ViewReader(TableReader):
@@ -79,11 +74,7 @@ class ViewReader(TableReader):
 
     def find_service(self, service: api.ServiceId) -> ServiceView:
         """Return the service with this id. One that was removed has no name."""
-        known = self.objects.services.found
-        if service not in known:
-            found = self.view._find_services(service) if service else ()
-            known[service] = self.objects.bind_service(found[0] if found else ServiceView(id=service))
-        return known[service]
+        return self.objects.services.find(service)
 
     def find_service_of(self, group: Group) -> ServiceView:
         """Return the service of a group, or what stands for it."""
@@ -95,7 +86,7 @@ class ViewReader(TableReader):
 
     def list_services(self) -> list[ServiceView]:
         """Return the services."""
-        return [*self.objects.services.by_id.values()]
+        return [*self.objects.services.read_all().values()]
 
     def list_nodes(self, *, only_ready: bool) -> list[NodeView]:
         """Return the nodes."""
@@ -185,8 +176,6 @@ class ViewReader(TableReader):
     def bind_next_task(self, group: Group, node: str = "") -> TaskView:
         """Return the task of the group that is placed next, or that was placed on this node."""
         task = replace(TaskView.of_group(group, node), age=api.between(group.arrived or self.now, self.now))
-        if is_sample(group):
-            return self.objects.bind_task(task, cls=AssumedTask if group.service_name else NamelessTask)
         service = ServiceView(id=group.service, name=group.service_name, labels=group.labels)
         return self.objects.bind_task(task, self.objects.bind_service(service) if group.service else None, PlacedTask)
 

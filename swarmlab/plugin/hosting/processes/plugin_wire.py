@@ -39,7 +39,15 @@ RngState = tuple[int, tuple[int, ...], float | None]
 #: Beginning of the names of calls that read `ClusterView.move_rules`.
 RULES = "move_rules."
 #: Private members that answer at once what plugins read in loops, and those on which the plain form is built.
-_BULK_READS = ("_find_equal_targets", "_list_task_counts", "_serial", "_serials", "_find_services", "_list_node_tasks")
+_BULK_READS = (
+    "_find_equal_targets",
+    "_list_task_counts",
+    "_serial",
+    "_serials",
+    "_find_services",
+    "_list_node_tasks",
+    "_list_service_changes",
+)
 #: Calls of `ClusterView.after`, by the type of their argument.
 BRANCHES: Mapping[str, type[Any]] = {
     "after_plan": Plan,

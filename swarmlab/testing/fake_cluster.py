@@ -1,0 +1,106 @@
+"""The arguments of the object API for unit tests. They are the objects that a real cluster passes to a hook."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Host, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
+from swarmlab.plugin.hosting.plain.view_reader import ViewReader
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.scheduler.columns.demand import reservation_of
+from swarmlab.testing.builders import a_task, a_view
+from swarmlab.testing.clock import START
+from swarmlab.testing.desk import SchedulerHarness
+
+
+class FakeCluster(PlainCluster):
+    """The argument `cluster`, which also has the arguments `task`, `node` and `service`."""
+
+    _first: ViewReader
+
+    def new_task(self, service: str) -> TaskView:
+        """Return the next task of a service, as a filter or a score gets it. Raises NotFound."""
+        return self._first.bind_next_task(self.view.group_of(self.get_service(service).id))
+
+    def get_node(self, name: str) -> NodeView:
+        """Return `node(name)`. Raises NotFound instead of returning None."""
+        if (found := self.node(name)) is None:
+            raise api.NotFound(f"node {name} not found, wanted: one of {[each.name for each in self.all_nodes]}")
+        return found
+
+    def get_service(self, name: str) -> ServiceView:
+        """Return `service(name)`. Raises NotFound instead of returning None."""
+        if (found := self.service(name)) is None:
+            raise api.NotFound(f"service {name} not found, wanted: one of {[each.name for each in self.services]}")
+        return found
+
+
+def a_cluster(
+    *objects: api.StoreObject, running: Mapping[str, Sequence[str]] | None = None, uptime_seconds: float = 3600
+) -> FakeCluster:
+    """Return a cluster in which nothing is scheduled or moved.
+
+    Args:
+        objects: Results of `a_node`, `a_service` and `a_task`.
+        running: {service: the node of each running replica}. The service gets at least that many replicas.
+        uptime_seconds: How long ago all objects were created, and the tasks began to run.
+
+    Raises:
+        NotFound: `running` names a service or a node that `objects` lacks.
+        InvalidSpec: A node lacks the generic resources of its replicas.
+    """
+    stored = [_with_plain_name(each) if isinstance(each, api.Node) else each for each in objects]
+    services = {api.name_of(each): each for each in stored if isinstance(each, api.Service)}
+    nodes = {name: each.id for each in stored if isinstance(each, api.Node) for name in (each.id, api.node_name(each))}
+    for name, places in (running or {}).items():
+        if name not in services:
+            raise api.NotFound(f"running has the service {name}, wanted: one of {[*services]}")
+        if isinstance(places, str) or not nodes.keys() >= set(places):
+            raise api.NotFound(f"running has {places!r} for {name}, wanted: a list of the nodes {[*nodes]}")
+        stored.remove(services[name])
+        stored += _with_replicas(services[name], [nodes[each] for each in places])
+    now = api.after(START, api.seconds(uptime_seconds))
+    context = VettingContext(_start_tasks(stored), RebalancerState(), Trigger("manual"), (), now)
+    rules = ProposerRules(context, MoveChecks(context), {})
+    view = create_view(context, Host.load("spread", strict=True), rules)
+    view.set_move_rules(rules, rules.find_targets)
+    return FakeCluster(ViewReader(PlainObjects[ViewReader](), view))
+
+
+def _with_plain_name(node: api.Node) -> api.Node:
+    """Return the node without the default hostname of `a_node`, so that its name is the one in the test."""
+    if node.description is None or node.description.hostname != f"host-{node.id}":
+        return node
+    return replace(node, description=replace(node.description, hostname=node.id))
+
+
+def _with_replicas(service: api.Service, nodes: Sequence[str]) -> Iterator[api.StoreObject]:
+    if (replicated := service.spec.replicated) and replicated.replicas < len(nodes):
+        service = replace(service, spec=replace(service.spec, replicated=api.ReplicatedService(len(nodes))))
+    yield service
+    for slot, node in enumerate(nodes, 1):
+        yield a_task(f"{service.id}.{slot:02}", service, node=node, slot=slot if replicated else 0)
+
+
+def _start_tasks(objects: Sequence[api.StoreObject]) -> Snapshot:
+    """Let the pending tasks that have a node run there. The scheduler assigns their generic resources."""
+    harness, started = (
+        SchedulerHarness([each for each in objects if not isinstance(each, api.Task) or each.node_id]),
+        [],
+    )
+    for each in objects:
+        if isinstance(each, api.Task) and each.node_id and each.status.state is api.TaskState.PENDING:
+            task = harness.view.task(each.id) or each
+            need = reservation_of(task.spec)
+            if task.status.state is api.TaskState.PENDING and (need.generic or need.devices):
+                raise api.InvalidSpec(f"{task.id} cannot run on {task.node_id}: {task.status.err}")
+            status = api.TaskStatus(state=api.TaskState.RUNNING, timestamp=START)
+            each = replace(each, status=status, assigned_generic_resources=task.assigned_generic_resources)
+        started.append(each)
+    return a_view(*started)
