@@ -144,7 +144,8 @@ class Optimal(Strategy):
         self._solved: _SolvedBatch | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores | None:
-        return self._greedy.score(group, nodes, view)
+        scores: Scores | None = self._greedy.score(group, nodes, view)
+        return scores
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:
         return self._greedy.rank(group, view)

@@ -76,7 +76,7 @@ def swarmlab_filter(
 
     Return several refusals for several reasons. All of them are stored, counted, and shown to users. Called before
     each task, with those that are left as `group.count`; once for a job, or if the plugin has `is_static = True`. All
-    plugins are called. Source: SwarmKit `scheduler/filter.go` (Check and Explain).
+    plugins are called, unless the task fits on no node. Source: SwarmKit `scheduler/filter.go` (Check and Explain).
     """
 
 

@@ -123,6 +123,12 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
     #: The node was lost three times or more within the last ten minutes.
     suspect: bool = False
 
+    if TYPE_CHECKING:  # In the object API, it also equals its name.
+
+        def __eq__(self, other: object) -> bool: ...
+
+        def __hash__(self) -> int: ...
+
     def __repr__(self) -> str:
         room = (
             ""

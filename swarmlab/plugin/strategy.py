@@ -1,7 +1,7 @@
 """Base class of strategies: a strategy decides how many tasks each node gets."""
 
 import heapq
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 import numpy as np
@@ -31,6 +31,11 @@ from swarmlab.plugin.views import ClusterView
 API: tuple[int, int] = (1, 3)
 #: Values of `Strategy.aim` that name no metric.
 AIMS = ("", "none", "spread", "pack")
+
+
+def _overridable(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Let type checkers accept an override with other arguments, such as those of the object API."""
+    return method
 
 
 class Strategy(RenamedMembers):
@@ -76,6 +81,7 @@ class Strategy(RenamedMembers):
     #: Arguments of the constructor, for a new start after an interruption; None: unknown.
     _created_with: Mapping[str, Any] | None = None
 
+    @_overridable
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores | None:  # noqa: ARG002
         """Return the score of each node for the next task of `group`, or None for no opinion.
 
@@ -83,6 +89,7 @@ class Strategy(RenamedMembers):
         """
         return None
 
+    @_overridable
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan: the number of tasks of each group for each node.
 
@@ -110,6 +117,7 @@ class Strategy(RenamedMembers):
         """
         return None
 
+    @_overridable
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves | Move | Iterable[Move] | None:  # noqa: ARG002
         """Return or yield moves of running tasks to other nodes. The inherited method returns none."""
         return Moves()

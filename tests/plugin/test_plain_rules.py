@@ -174,21 +174,6 @@ def test_the_first_line_of_the_docstring_is_the_reason():
         assert host.filter(group, view)[0].reason == reason
 
 
-@pytest.mark.parametrize(
-    ("refuse", "asked"),
-    [
-        (lambda task, node: task.cpus < 0, [True, True]),
-        (lambda task, node: task.service == "other", [False, True]),
-        (lambda task, node: task.age_seconds < 0, [False, False]),
-        (lambda task, node: task.service.replicas < 0, [False, False]),
-    ],
-)
-def test_a_filter_is_asked_about_the_task_of_a_metric_unless_it_needs_what_is_unknown(refuse, asked):
-    view, group = read_view(host := a_host(filter=refuse))
-    samples = [replace(group, service="", service_name=name) for name in ("", "kind")]
-    assert [bool(host.filter(each, view)) for each in samples] == asked
-
-
 @pytest.mark.parametrize("choice", ["n0", "nowhere", 1])
 def test_a_strategy_must_choose_a_node_with_room(choice):
     class Fixed(Strategy):

@@ -9,8 +9,8 @@ from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 TEXT = (Path(__file__).parents[2] / "docs/laboratory/write-a-strategy.md").read_text()
-FIRST, STRATEGY, FILTER, SCORER, APART, BEST_MOVE, OLD_TASKS, _GAP, _NEAREST, COLUMNS, LIMIT, PLANNER = re.findall(
-    r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL
+FIRST, STRATEGY, FILTER, SCORER, APART, BEST_MOVE, OLD_TASKS, _GAP, _NEAREST, _TEST, COLUMNS, LIMIT, PLANNER = (
+    re.findall(r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL)
 )
 
 

@@ -1,10 +1,12 @@
 """Takes many steps at once: if one score decides, its ladder shows where tasks go, whatever the strategy prefers."""
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from itertools import accumulate
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab.plugin.decisions import Flags, Floats, Ints, Placement, Plan, Refusals
 from swarmlab.plugin.filling import fill
@@ -89,6 +91,13 @@ class GroupJumps:
         return counts
 
 
+def _accumulate(operation: np.ufunc, rows: NDArray[Any]) -> NDArray[Any]:
+    """Return `operation.accumulate`, which is slow for a few long rows."""
+    if len(rows) > rows.shape[1]:
+        return operation.accumulate(rows)
+    return np.array([*accumulate(rows, operation)])
+
+
 def _find_best(values: Floats, most: int) -> NextTasks | None:
     """Return where tasks go that each take the best score. -inf: the node has no room; NaN: unknown.
 
@@ -96,13 +105,13 @@ def _find_best(values: Floats, most: int) -> NextTasks | None:
     entries that then count more than another one are taken before it.
     """
     unknown = np.isnan(values)
-    worth = np.minimum.accumulate(np.where(unknown, np.inf, values))
-    is_beyond = np.logical_or.accumulate(unknown)
+    worth = _accumulate(np.minimum, np.where(unknown, np.inf, values))
+    is_beyond = _accumulate(np.logical_or, unknown)
     #: The most that an unknown entry of each node may count.
     bounds = np.where(is_beyond, worth, -np.inf).max(axis=0)
     worth[is_beyond] = -np.inf
     entries = worth.ravel()
-    limit = max(bounds.max(), np.partition(entries, -most - 1)[-most - 1] if most < len(entries) else -np.inf)
+    limit = max(bounds.max(), np.sort(entries)[-most - 1] if most < len(entries) else -np.inf)
     sure, is_tied = (worth > limit).sum(axis=0), worth == limit
     if not (sure.any() or (np.isfinite(limit) and is_tied.any())):
         return None

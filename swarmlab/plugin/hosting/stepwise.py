@@ -226,7 +226,7 @@ class StepwisePlanner:
         tied: Flags | None,
     ) -> Placement | None:
         """Return the placement of the next task. `wanted`: the rest of a plan; `tied`: nodes that leave enough room."""
-        step = view.with_step(group, one, refusals)
+        step = view if one is group and tied is None else view.with_step(group, one, refusals)
         best = room = step.capacity(one) > 0
         if not room.any():
             return None
@@ -237,7 +237,7 @@ class StepwisePlanner:
         if (wanted := wanted * best).max() > 0:
             planned = Placement(group.id, np.array([wanted.argmax()]), np.ones(1, np.int64))
             return self._examine(group, view, step.capacity(one), planned)
-        views = [step]
+        views = [view.with_step(group, one, refusals) if step is view else step]
         if (best != room).any():  # A strategy that takes none of the best nodes gets all.
             views.insert(0, view.with_step(group, one, [*refusals, Refusals(~best, "another node is preferred")]))
         chosen = (found for each in views for found in self._call_place((one,), each).placements if found.total)

@@ -10,10 +10,8 @@ from swarmlab import api
 from swarmlab.laboratory.experiment import load_series, repacking
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Catalog, Group, Host, Reservation, Term, Terms, hookimpl
-from swarmlab.plugin.hosting.loading import load_installed, with_offers
+from swarmlab.plugin import Group, Host, Reservation
 from swarmlab.testing import (
-    CPU,
     START,
     Case,
     Machine,
@@ -24,60 +22,36 @@ from swarmlab.testing import (
     a_task,
     random_case,
 )
-from tests.plugin.hook_builders import a_host
-
-
-class SmallInZone:
-    """Keeps tasks with one CPU in the zone a."""
-
-    def __init__(self):
-        self.groups = []
-
-    @hookimpl
-    def swarmlab_affinity(self, group):
-        self.groups.append(group.id)
-        return Terms((Term(node="node.labels.zone==a", avoid=False),)) if group.reservation.nano_cpus == CPU else None
 
 
 @pytest.mark.search(40)
 def test_typical_tasks_fit_where_the_scheduler_has_room(seed):
-    catalog = with_offers(load_installed(), Catalog(plugins={"own": (SmallInZone(), "")}))
-    host = Host.load("spread", ["own"], strict=True, catalog=catalog)
+    host = Host.load("spread", strict=True)
     harness = random_case(random.Random(seed)).desk(host)
     specs = [a_spec(), a_spec(cpus=1), a_spec(cpus=2), a_spec(cpus=2, generic="gpu=1"), a_spec(memory=2**31)]
     specs += [service.spec.task for service in harness.view.services()] * 2
-    typical = load_series.TypicalTasks(specs, np.ones(len(specs), np.int64), host)
+    typical = load_series.TypicalTasks(specs, np.ones(len(specs), np.int64))
     assert [typical.groups[row].spec for row in typical.rows] == specs[: len(typical.rows)]
     expected = [(harness.seen().capacity(group) > 0).tolist() for group in typical.groups]
     assert typical.find_fits(harness.seen()).tolist() == expected
 
 
-def test_a_plugin_is_called_once_for_each_typical_task():
-    plugin = SmallInZone()
-    workload = "poisson:rate=6/m,tasks=10,lifetime=30s,cpu=choice:2:3"
-    run = Run(workload=workload, cluster="4x8cpu/32GiB", strategy="spread", plugins=("own",))
-    simulate(run, own=Catalog(plugins={"own": (plugin, "")}))
-    assert sum(group.startswith("typical") for group in plugin.groups) == 2
-
-
 @pytest.mark.quick
 @pytest.mark.search(3)
 def test_each_sample_equals_that_of_a_new_series(seed):
-    """A filter changes the fits without a commit, a small task changes the store but no fit, and a node joins."""
-    rng, closed, specs = random.Random(seed), ["n0"], [a_spec(cpus=1), a_spec(cpus=2, memory=2**30)]
-    host = a_host(filter=lambda node: node.id != closed[-1])
-    harness = SchedulerHarness([a_node(f"n{at}", cpus=4 + at) for at in range(3)], host=host)
+    """A small task changes the store but no fit, and a node joins."""
+    rng, specs = random.Random(seed), [a_spec(cpus=1), a_spec(cpus=2, memory=2**30)]
+    harness = SchedulerHarness([a_node(f"n{at}", cpus=4 + at) for at in range(3)])
 
     def create_series():
-        return load_series.LoadSeries(load_series.TypicalTasks(specs, np.array([2, 1]), host), all_series=True)
+        return load_series.LoadSeries(load_series.TypicalTasks(specs, np.array([2, 1])), all_series=True)
 
     changes = [
-        lambda at: closed.append("n1" if closed[-1] == "n0" else "n0"),
         lambda at: harness.create(a_task(f"t{at}", cpus=0.01)),
         lambda at: harness.create(a_node(f"m{at}", cpus=1, generic="gpu=1")),
     ]
     series, reads, wanted = create_series(), [], []
-    for at, change in enumerate([lambda _: None, *rng.sample(changes * 2, 6)]):
+    for at, change in enumerate([lambda _: None, *rng.sample(changes * 2, 4)]):
         change(at)
         reads.append(series.sample(harness.seen()))
         assert series.sample(harness.seen()) is reads[-1]
@@ -87,19 +61,9 @@ def test_each_sample_equals_that_of_a_new_series(seed):
 
 
 @pytest.mark.quick
-def test_typical_tasks_get_the_terms_of_reloaded_plugins():
-    host = a_host(affinity=lambda group: None)
-    harness = SchedulerHarness([a_node("n0", labels={"zone": "a"}), a_node("n1")], host=host)
-    typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64), host)
-    assert typical.find_fits(harness.seen()).tolist() == [[True, True]]
-    host.replace_plugins(a_host(affinity=lambda group: Term(node="zone==a", avoid=False)), ["mine"])
-    assert typical.find_fits(harness.seen()).tolist() == [[True, False]]
-
-
-@pytest.mark.quick
 def test_the_fullest_cluster_is_the_first_with_the_highest_allocation_of_any_resource():
     harness = SchedulerHarness(a_node("n0"), a_node("down", state=api.NodeState.DOWN))
-    typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64), harness.host)
+    typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64))
     series, snapshots = load_series.LoadSeries(typical, all_series=False), []
     for name, size in ("a", {"cpus": 2}), ("b", {"memory": 3 * 2**30}), ("c", {"cpus": 1}):
         harness.create(a_task(name, **size))

@@ -185,7 +185,30 @@ def swarmlab_filter(nodes, view):
 @pytest.mark.long
 def test_filters_that_depend_on_time_or_chance(is_stateless, node, table, compare):
     plugin = table(FILTER.format(is_stateless, node), name="closed.py")
-    assert (compare(scattered(table), CLUSTER, plugins=[plugin], queue="easy") < 1) is is_stateless
+    assert compare(scattered(table), CLUSTER, plugins=[plugin], queue="easy") < 1
+
+
+RANDOM_HOOKS = """
+from swarmlab.plugin import hookimpl
+@hookimpl
+def swarmlab_filter(cluster):
+    return cluster.rng.random() < 0.8
+@hookimpl
+def swarmlab_score(node, cluster):
+    return cluster.rng.random()
+"""
+
+
+@pytest.mark.search(1)
+@pytest.mark.parametrize("strategy", ["spread", "random", RandomScores])
+@pytest.mark.parametrize(("kind", "queue"), [("job", ""), ("job", "easy"), ("name", ""), ("service", "")])
+def test_random_hooks_draw_the_same_without_shortcuts(kind, queue, strategy, seed, table, compare):
+    head, rows = HEAD, random_jobs(rng := random.Random(seed))
+    if kind != "job":
+        head = f"{kind},arrival,lifetime,cpus"
+        rows = [f"s{at % 9},{at // 3},{rng.randint(20, 90)},{2 + at % 9 / 2}" for at in range(24)]
+    plugin = table(RANDOM_HOOKS, name="chance.py")
+    assert compare(table(head, *rows), CLUSTER, strategy, plugins=[plugin], queue=queue) <= 1
 
 
 def test_a_queue_and_a_strategy_from_files(table, planned):

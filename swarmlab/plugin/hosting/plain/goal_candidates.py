@@ -20,7 +20,7 @@ class CandidateReader(ViewReader):
     def __init__(self, objects: PlainObjects[ViewReader], view: ClusterView, contents: NodeContents) -> None:
         super().__init__(objects, view)
         self._contents, self._number = contents, 0
-        services = objects.services.by_id.values()
+        services = objects.services.read_all().values()
         self._rows = {each.id: contents.rows.get(vars(each)["_stored"].name, -1) for each in services}
 
     def select(self, number: int) -> NodeView:

@@ -54,6 +54,7 @@ class NodeCases:
         #: What the running call needs beyond its probe; empty if nothing.
         self._lacking = ""
         self._classes = np.zeros(len(places), np.int64)
+        self._firsts = self._classes[:1]
         self._placed: dict[int, list[TaskView]] = {}
         #: The service that was counted last, and its column.
         self._counted, self._counts = object(), places
@@ -62,9 +63,7 @@ class NodeCases:
         """Return the results of the function; None if it needs real nodes, or `is_useless` for so many classes."""
         known: dict[int, Any] = {}
         while True:
-            firsts = np.zeros(min(1, len(self._classes)), np.int64)
-            if self._classes.any():
-                _, firsts, self._classes = np.unique(self._classes, return_index=True, return_inverse=True)
+            firsts = self._firsts
             width = len(self.columns), len(self.whole)
             for case in firsts.tolist():
                 if is_useless(len(firsts)) or len(self.columns) > MOST_COLUMNS:
@@ -96,9 +95,13 @@ class NodeCases:
         member, argument = key if isinstance(key, tuple) else (key, None)
         values, codes = self._read_column(member, argument)
         if len(codes) and (codes != codes[0]).any():
-            if self._classes.max() >= len(codes):
-                self._classes = np.unique(self._classes, return_inverse=True)[1]
-            self._classes = self._classes * len(codes) + np.searchsorted(np.sort(codes), codes)
+            distinct = _list_distinct(codes)
+            classes = self._classes * len(distinct) + distinct.searchsorted(codes)
+            if len(self._firsts) > 1:
+                distinct = _list_distinct(classes)
+                classes = distinct.searchsorted(classes)
+            self._classes, self._firsts = classes, np.full(len(distinct), len(classes))
+            np.minimum.at(self._firsts, classes, np.arange(len(classes)))
         return values
 
     def _read_column(self, member: str, argument: Any) -> tuple[_Column, _Column]:
@@ -169,6 +172,12 @@ class NodeCases:
         while len(placed) < level:
             placed.append(self._reader.bind_next_task(self._group, self._reader.objects.nodes.all[at].id))
         return self._reader.list_tasks(at) + placed[:level]
+
+
+def _list_distinct(values: _Column) -> _Column:
+    """Return `np.unique`, which takes several times as long for short columns."""
+    values = np.sort(values)
+    return values[np.concatenate(([True], values[1:] != values[:-1]))]
 
 
 class _Columns(dict[Any, _Column]):

@@ -62,7 +62,8 @@ class PlainObjects(Generic[_R]):
         if not serials[0] or serials[0] != self.serials[0]:
             self.task_usage = None
         self.serials = serials
-        self.nodes, self.services = self._kept.pop(serials[1], None) or (_NodeObjects(self), _ServiceObjects(self))
+        kept = self._kept.pop(serials[1], None)
+        self.nodes, self.services = kept or (_NodeObjects(self), _ServiceObjects(self))
         if serials[1]:
             self._kept = dict([*self._kept.items()][-1:]) | {serials[1]: (self.nodes, self.services)}
         self.services.follow(serials[2])
@@ -160,8 +161,10 @@ class _NodeObjects:
         self._objects = objects
         #: Values that follow from the nodes alone.
         self.cache: dict[object, Any] = {}
-        #: {index of a node: its tasks}, and the lengths of these lists.
-        self.tasks: dict[int, list[TaskView]] = {}
+        #: {index of a node: its tasks, and when they were read}; and the same as objects, once a function needs them.
+        self._tasks: dict[int, tuple[Sequence[TaskView], api.Instant]] = {}
+        self._bound: dict[int, list[TaskView]] = {}
+        #: The number of tasks of each node.
         self.lengths = np.zeros(len(objects.reader.table), np.int64)
         #: {name of a kind of task: {index of a node: its tasks of that kind}}
         self._kinds: defaultdict[str, Counter[int]] = defaultdict(Counter)
@@ -170,7 +173,7 @@ class _NodeObjects:
         self._counts = np.zeros(len(self.lengths), np.int32)
         #: As in `ClusterView._list_node_tasks`.
         self._stamp = 0
-        #: `_ServiceObjects.renames` when the tasks were read.
+        #: `_ServiceObjects.renames` when the tasks were bound.
         self._renames = 0
 
     @cached_property
@@ -193,21 +196,33 @@ class _NodeObjects:
     def update_tasks(self) -> None:
         """Read the lists of tasks that differ in the present view."""
         objects = self._objects
-        objects.services.read_all()
-        if self._renames != objects.services.renames:
-            self._renames, self._stamp = objects.services.renames, 0
+        if self._bound:
+            objects.services.read_all()
+            if self._renames != objects.services.renames:
+                self._bound = {}
         since = self._stamp
         self._stamp, changed = objects.reader.view._list_node_tasks(since)
-        for at in () if since else [*self.tasks]:
+        for at in () if since else [*self._tasks]:
             self._set_tasks(at, ())
         for at, tasks in changed.items():
             self._set_tasks(at, tasks)
 
+    def list_tasks(self, at: int) -> list[TaskView]:
+        """Return the tasks of a node, as of the last `update_tasks`."""
+        if at not in self._bound:
+            tasks, seen_at = self._tasks.get(at, ((), 0))
+            self._objects.services.read_all()
+            self._bound[at], self._renames = [*map(self._objects.bind_task, tasks)], self._objects.services.renames
+            for task in self._bound[at]:
+                vars(task)["_seen_at"] = seen_at
+        return self._bound[at]
+
     def _set_tasks(self, at: int, tasks: Sequence[TaskView]) -> None:
-        for task in self.tasks.get(at, ()):
+        for task in self._tasks[at][0] if at in self._tasks else ():
             if task.kind:
                 self._kinds[task.kind.name].pop(at, None)
-        self.tasks[at], self.lengths[at] = [*map(self._objects.bind_task, tasks)], len(tasks)
+        self._tasks[at], self.lengths[at] = (tasks, self._objects.reader.now), len(tasks)
+        self._bound.pop(at, None)
         for task in tasks:
             if task.kind:
                 self._kinds[task.kind.name][at] += 1

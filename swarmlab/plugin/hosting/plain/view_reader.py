@@ -27,6 +27,7 @@ class ViewReader(TableReader):
         self.has_read_time = False
         #: Whether anything was read that a task on another node may change.
         self.has_read_others = False
+        self._has_tasks = False
         #: {task that the running call has moved: its node}
         self._moved: dict[api.TaskId, api.NodeId] = {}
         self._targets: dict[api.TaskId, list[NodeView]] = {}
@@ -102,21 +103,19 @@ class ViewReader(TableReader):
         self.has_read_others = True
         return self.objects.nodes.by_name[self._moved.get(_to_stored(task).id, task.node_id)]
 
-    def read_tasks(self) -> dict[int, list[TaskView]]:
-        """Return {index of a node: its tasks}."""
-        return self._node_tasks
-
-    @cached_property
-    def _node_tasks(self) -> dict[int, list[TaskView]]:
-        self.objects.nodes.update_tasks()
-        return self.objects.nodes.tasks
+    def read_tasks(self) -> None:
+        """Let the objects have the tasks of this view."""
+        if not self._has_tasks:
+            self.objects.nodes.update_tasks()
+            self._has_tasks = True
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:
-        tasks = self._node_tasks
+        self.read_tasks()
+        nodes = self.objects.nodes
         if at is not None:
-            return [*tasks.get(at, ())]
+            return [*nodes.list_tasks(at)]
         self.has_read_others = True
-        return [task for at in sorted(tasks) for task in tasks[at]]
+        return [task for at in nodes.lengths.nonzero()[0].tolist() for task in nodes.list_tasks(at)]
 
     @cached_property
     def _movable(self) -> dict[api.TaskId, TaskView]:
@@ -139,8 +138,8 @@ class ViewReader(TableReader):
         if only_movable:
             return [task for task in self._movable_replicas.get(service, ()) if task.id in self._movable]
         if service not in self._replicas:
-            tasks, places = self._node_tasks, self.table.tasks_of(service).nonzero()[0].tolist()
-            own = (task for at in places for task in tasks.get(at, ()) if _to_stored(task).service == service)
+            places = self.table.tasks_of(service).nonzero()[0].tolist()
+            own = (task for at in places for task in self.list_tasks(at) if _to_stored(task).service == service)
             self._replicas[service] = [*own]
         return [*self._replicas[service]]
 

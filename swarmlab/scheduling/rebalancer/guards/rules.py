@@ -173,6 +173,7 @@ class SlotRules(MoveRules):
         self._faulty = context.history.find_faulty(context.snapshot, context.now)
         self._arrived = () if self._is_requested else context.arrived
         facts, view = context.columns.facts if context.columns else DerivedFacts(), context.snapshot
+        self._facts = facts
         inputs = view, state.settings, state.failures, context.services, context.emptied, context.finds_spare
         self._promises: dict[api.ServiceId, MovePromise] = facts.get("promises", dict, *inputs)
         #: {(service, whether the plan is requested): `check_service`}
@@ -414,7 +415,8 @@ class SlotRules(MoveRules):
 
     def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
         """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
-        labelled = [node.id for node in self._snapshot.nodes() if is_closed(node)]
+        table = self._snapshot.table(api.Node)
+        labelled = self._facts.get("closed nodes", lambda: [node.id for node in table.rows() if is_closed(node)], table)
         is_docker = any(self.is_moved_by_docker(service.id) for service in self._snapshot.services())
         fragile = [node.id for node in self._snapshot.nodes() if self._find_bystander(node.id)] if is_docker else []
         if not (labelled or self._arrived or self._failures or self._faulty or fragile):

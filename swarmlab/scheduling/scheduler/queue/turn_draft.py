@@ -393,5 +393,6 @@ class TurnDraft(ClusterPlacer):
                 job_plan = JobPlan(groups, plan_with_gangs(groups, narrowed, self._host).parts)
         else:
             job_plan = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
-        self.has_failed_plan |= not job_plan.plan.placements
+        if not (job_plan.plan.placements or self.has_failed_plan):
+            self.has_failed_plan = all(map(view.needs_filters, groups))
         return job_plan if job_plan.plan.placements else None
