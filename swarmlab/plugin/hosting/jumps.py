@@ -111,7 +111,7 @@ def _find_best(values: Floats, most: int) -> NextTasks | None:
     bounds = np.where(is_beyond, worth, -np.inf).max(axis=0)
     worth[is_beyond] = -np.inf
     entries = worth.ravel()
-    limit = max(bounds.max(), np.sort(entries)[-most - 1] if most < len(entries) else -np.inf)
+    limit = max(bounds.max(), np.partition(entries, -most - 1)[-most - 1] if most < len(entries) else -np.inf)
     sure, is_tied = (worth > limit).sum(axis=0), worth == limit
     if not (sure.any() or (np.isfinite(limit) and is_tied.any())):
         return None

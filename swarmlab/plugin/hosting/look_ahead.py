@@ -181,5 +181,6 @@ class GroupLadders:
         """Return so many rows from the present step on. They have NaN above the ladder."""
         assert ladder.rows is not None
         levels = self._levels + np.arange(height)[:, None]
-        rows = np.take_along_axis(ladder.rows, np.minimum(levels, len(ladder.rows) - 1), axis=0)
+        height, width = ladder.rows.shape
+        rows = ladder.rows.take(np.minimum(levels, height - 1) * width + np.arange(width))
         return np.where(levels <= self._depths, ladder.weight * rows.clip(-LARGEST_SCORE, LARGEST_SCORE), np.nan)

@@ -1,7 +1,7 @@
 """Plays the tasks of a trace that are replicas: their service grows with each arrival and shrinks with each end."""
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import numpy as np
 from msgspec.structs import replace
@@ -104,22 +104,24 @@ class ReplicaPlayer:
 
     def _shrink(self, at: api.Instant) -> None:
         """Scale down the services whose replicas have reached the end of their lifetime."""
-        changes = api.Changes()
+        changes, removals, view = api.Changes(), api.Changes(), self._control_plane.view
         for kind, ending in self._shrinks.pop(at).items():
             service, slots = self._services[kind], list(ending.values())
             for number in ending:
                 del self.present[service][number]
+            changes += self._scale(service, -len(slots))
             self._left[kind] -= len(slots)
             if not self._left[kind] and self._trace.kinds[kind].name not in self._trace.about.get(STACK_SERVICES, ()):
-                changes += remove_service(self._control_plane.view, service)[0]
+                changes += _to_removals(view.tasks_of(service))  # The reaper would log that as a decision.
+                removals += remove_service(view, service)[0]
                 del self._services[kind], self._unstarted[service], self.present[service]
-                continue
-            changes += self._scale(service, -len(slots))
-            if not self._trace.kinds[kind].service and self._replicas(service)[1] > len(slots):
+            elif not self._trace.kinds[kind].service and self._replicas(service)[1] > len(slots):
                 changes += self._remove(service, len(slots), slots)
             elif self._unstarted[service]:
                 changes += self._remove(service, len(slots), ())
         self._control_plane.commit(changes)
+        if removals:
+            self._control_plane.commit(removals)
 
     def _remove(self, service: api.ServiceId, count: int, slots: Sequence[int]) -> api.Changes:
         """Return the changes that remove `count` slots: those of `slots` that have run, then the oldest that run."""
@@ -133,9 +135,9 @@ class ReplicaPlayer:
         if len(chosen) < count:
             live = sorted(filter(is_live, view.tasks_of(service)), key=age_key)
             chosen |= dict.fromkeys(task.slot for task in live if task.status.state is api.TaskState.RUNNING)
-        return api.Changes.each(
-            api.Update(replace(task, desired_state=api.TaskState.REMOVE))
-            for slot in list(chosen)[:count]
-            for task in view.tasks_in(service, slot)
-            if task.desired_state < api.TaskState.REMOVE
-        )
+        return _to_removals(task for slot in list(chosen)[:count] for task in view.tasks_in(service, slot))
+
+
+def _to_removals(tasks: Iterable[api.Task]) -> api.Changes:
+    staying = (task for task in tasks if task.desired_state < api.TaskState.REMOVE)
+    return api.Changes.each(api.Update(replace(task, desired_state=api.TaskState.REMOVE)) for task in staying)

@@ -95,12 +95,10 @@ class NodeCases:
         member, argument = key if isinstance(key, tuple) else (key, None)
         values, codes = self._read_column(member, argument)
         if len(codes) and (codes != codes[0]).any():
-            distinct = _list_distinct(codes)
-            classes = self._classes * len(distinct) + distinct.searchsorted(codes)
+            classes, count = _number_distinct(codes)
             if len(self._firsts) > 1:
-                distinct = _list_distinct(classes)
-                classes = distinct.searchsorted(classes)
-            self._classes, self._firsts = classes, np.full(len(distinct), len(classes))
+                classes, count = _number_distinct(self._classes * count + classes)
+            self._classes, self._firsts = classes, np.full(count, len(classes))
             np.minimum.at(self._firsts, classes, np.arange(len(classes)))
         return values
 
@@ -174,10 +172,14 @@ class NodeCases:
         return self._reader.list_tasks(at) + placed[:level]
 
 
-def _list_distinct(values: _Column) -> _Column:
-    """Return `np.unique`, which takes several times as long for short columns."""
-    values = np.sort(values)
-    return values[np.concatenate(([True], values[1:] != values[:-1]))]
+def _number_distinct(values: _Column) -> tuple[Ints, int]:
+    """Return the rank of each value among the distinct ones, and their number. `np.unique` is slower."""
+    if values.dtype.kind == "i" and values.min() >= 0 and values.max() < len(values):
+        ranks = (np.bincount(values) > 0).cumsum()
+        return (ranks - 1).take(values), ranks.item(-1)
+    ordered = np.sort(values)
+    distinct = ordered[np.concatenate(([True], ordered[1:] != ordered[:-1]))]
+    return distinct.searchsorted(values), len(distinct)
 
 
 class _Columns(dict[Any, _Column]):
