@@ -153,7 +153,7 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
     cluster.subscribe(on_commit)
     TracePlayer(trace, specs, ClusterAdapter(cluster), ids).run_until(end)  # type: ignore[arg-type]
     # The full cluster counts the silence of a machine from its last heartbeat, up to 5 s before the failure.
-    monkeypatch.setattr("swarmlab.control_plane.virtual.virtual_cluster.LOST_AFTER", lost_at[0] - trace.events[0].at)
+    control_plane.lost_after = lost_at[0] - trace.events[0].at
     TracePlayer(trace, specs, control_plane, ids).run_until(end)
     assert len(in_control_plane) > 50
     assert in_control_plane == in_cluster
