@@ -272,8 +272,8 @@ class SharedState:
 
     @property
     def attached_host(self) -> str:
-        """For a single command, the host on which `attach` runs; empty if there is none."""
-        return next((each.host for each in self._find_running(self._base).values()), "")
+        """For a single command, the host on which `attach` runs; empty if there is none, or only a dry run."""
+        return next((each.host for each in self._find_running(self._base).values() if each.status.mode != TRIAL), "")
 
     def complete_status(self, own: api.RebalanceStatus) -> api.RebalanceStatus:
         """Return the status with the storage error. A command without plans shows the running `attach` instead."""

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from difflib import get_close_matches
+from itertools import takewhile
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -31,6 +32,8 @@ _PINNED: dict[Path, dict[str, bytes]] = {}
 #: {absolute path: (its module, the load that has executed it)} for the files that are loaded together.
 _shared: dict[Path, tuple[ModuleType, "FileImport"]] = {}
 _PREFIX = "swarmlab_file_"
+#: The first word of a string, such as the package in `files("pricing.data")`.
+_RESOURCE_HOME = re.compile(rb"""["'](\w+)["'.]""")
 _PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\bStrategy\)")
 
 
@@ -47,39 +50,43 @@ class FileImport:
         self.file = Path(path).absolute()
         #: {path within the folder: content}. No bytecode is cached: that misses a change within one second.
         self.sources = _PINNED.get(self.file, {})
-        self._prefix, self._shared = _PREFIX + self.file.stem, _shared
+        self._shared = _shared
         self._builtins = {**vars(builtins), "__import__": self._import}
         #: The folder, the file's path within it, and the name of the top-level package if that is imported.
         self._folder, self.entry, self._package = self.file.parent, self.file.name, ""
         #: {first word of an absolute import: whether it means a neighbour}. The last load may have changed `sys.path`.
         self._is_own: dict[str, bool] = {}
         last = _IMPORTS[self.file]._is_own if self.file in _IMPORTS else {}
-        self._enter_package()
+        if top := self._find_package():
+            self._enter_package(top)
+        home = self._package or (self.file.parent.name if self.entry == INIT else "")
+        self._prefix = _PREFIX + self.file.stem + (f"_{home}" if home.isidentifier() else "")
         self._is_own |= {name: True for name in last if last[name] and self._find(name)}
         self._modules = {} if self.entry == INIT else {"": ModuleType(self._prefix)}
         self._name = self.entry.removesuffix(INIT).removesuffix(".py").strip("/").replace("/", ".")
 
-    def _enter_package(self) -> None:
-        """Move the folder above the file's package if the code imports that, reaches into it, or reads resources."""
-        top = self.file.parent
-        while top.name and (top.parent / INIT).is_file() and top.parent.name.isidentifier():
-            top = top.parent
-        if self.entry in self.sources or not (top.name.isidentifier() and self.file.stem.isidentifier()):
-            return
-        if not self.sources:  # Otherwise this repeats such a load.
-            names = {top.name} if self.entry == INIT or not self._find(top.name) else set()
-            is_regular = (top / INIT).is_file()
-            imports = self._read_imports()
-            is_named = any(not level and name.partition(".")[0] in names for name, level in imports)
-            reaches = (
-                level > 1 or (name.isidentifier() and not self._find(name))
-                if level
-                else name.startswith(("importlib", "pkgutil"))
-                for name, level in imports
-            )
-            if not (is_named or (is_regular and any(reaches))):
-                return
-            self.sources.clear()
+    def _find_package(self) -> Path | None:
+        """Return the top-level package if the code names it or reaches into it. Other files leave theirs unexecuted."""
+        homes = [self.file.parent, *takewhile(lambda one: (one / INIT).is_file(), self.file.parents[1:])]
+        homes = [*takewhile(lambda one: one.name.isidentifier(), homes)][::-1] if self.file.stem.isidentifier() else []
+        if self.sources and self.entry not in self.sources:  # It repeats such a load.
+            return next((one for one in homes if self.file.relative_to(one.parent).as_posix() in self.sources), None)
+        imports = self._read_imports()
+        names = {name.partition(".")[0] for name, ups in imports if ups is None}
+        is_regular, is_module = (self._folder / INIT).is_file(), self.entry != INIT
+        code = b"".join(self.sources.values()) if is_regular and names & {"importlib", "pkgutil"} else b""
+        names.update(map(bytes.decode, _RESOURCE_HOME.findall(code)))
+        for home in homes:
+            if home.name in names and (not is_module or self._find(home.name) in ("", self.entry)):
+                return home
+        members = (name for name, ups in imports if ups == 0 and name.isidentifier() and not self._find(name))
+        reaches = any((ups or 0) > 0 for _, ups in imports) or (is_module and (b"__package__" in code or any(members)))
+        return homes[0] if homes and is_regular and reaches else None
+
+    def _enter_package(self, top: Path) -> None:
+        if self.entry in self.sources:
+            below = self._folder.relative_to(top.parent).as_posix()
+            self.sources.update({f"{below}/{file}": self.sources.pop(file) for file in list(self.sources)})
         self._folder, self.entry, self._package = top.parent, self.file.relative_to(top.parent).as_posix(), top.name
         self._is_own = {top.name: not _is_installed(top.name, top.parent, shares=self._shares, is_package=True)}
 
@@ -98,8 +105,8 @@ class FileImport:
         self._read_imports()
         return {self._folder / file: source for file, source in self.sources.items()}
 
-    def _read_imports(self) -> list[tuple[str, int]]:
-        """Read those files, and return their `_list_imports`."""
+    def _read_imports(self) -> list[tuple[str, int | None]]:
+        """Read those files. Return each imported name, and for a relative one how far above the folder it begins."""
         packages = (self._find(".".join(folder.parts)) for folder in Path(self.entry).parents)
         files, imports = [self.entry, *filter(None, packages)], []
         for file in files:
@@ -108,7 +115,7 @@ class FileImport:
             except (OSError, SyntaxError, ValueError):
                 continue  # Its import reports the error, if it is ever imported.
             for name, level in _list_imports(tree):
-                imports.append((name, level))
+                imports.append((name, level - len(Path(file).parts) if level else None))
                 parts = (self._resolve(name, Path(file).parent.parts, level) or "").split(".")
                 found = (self._find(".".join(parts[: end + 1])) for end in range(len(parts)))
                 files += [one for one in found if one and one not in files]
@@ -224,7 +231,7 @@ class FileImport:
         except BaseException:
             del self._modules[name]
             raise
-        if self._package or _PLUGIN_CODE.search(self._read(file)):
+        if self._package or path.with_name(INIT).is_file() or _PLUGIN_CODE.search(self._read(file)):
             self._shared[path] = module, self
         if parent is not None and not (shared and hasattr(parent, member)):
             setattr(parent, member, module)

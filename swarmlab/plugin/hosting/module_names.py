@@ -18,6 +18,13 @@ def resolve_module_name(spec: str) -> str:
     known = {*shipped.strategies, *shipped.plugins, *entry_points(group=GROUP).names}
     if known.intersection(names) or any(list_installed_files(names)):
         return spec
+    # A mistyped name may be that of a library.
+    if (
+        path.is_absolute()
+        and not any(b"swarmlab" in one.read_bytes() for one in [*path.rglob("*.py")] or [path])
+        and "." not in name
+    ):
+        return spec
     return f"{'' if path.is_absolute() else './'}{path}{colon}{member}"
 
 

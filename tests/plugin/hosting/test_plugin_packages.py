@@ -7,13 +7,14 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
 import pytest
 from command_line import run_command
 
 from swarmlab.api import PluginError
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Host, reload_plugins
-from swarmlab.plugin.hosting.file_import import import_file
+from swarmlab.plugin.hosting.file_import import import_file, use_source
 from swarmlab.plugin.hosting.module_names import resolve_module_name
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
@@ -80,7 +81,7 @@ def test_an_installed_package(point, tmp_path, monkeypatch):
         assert measure("pricing.rules.hooks", strategy="pricing.place") == 18
 
 
-@pytest.mark.parametrize("name", ["spread", "random", "easy", "os.path", "pricing.none", "a-b", ""])
+@pytest.mark.parametrize("name", ["spread", "random", "easy", "docker", "os.path", "pricing.none", "a-b", ""])
 def test_other_names_stay(name):
     write(PACKAGE | {"spread.py": "", "easy.py": ""})
     assert resolve_module_name(name) == name
@@ -111,11 +112,45 @@ def test_errors_name_their_remedy(files, spec, remedy):
 
 
 def test_a_file_that_does_not_need_its_package_leaves_it_alone():
-    write({"__init__.py": "1 / 0", "a.py": "from . import b\nimport c", "b.py": "", "c.py": "X = 1"}, "pricing")
+    write(
+        {"__init__.py": "1 / 0", "a.py": "from . import b\nimport c, importlib.util", "b.py": "", "c.py": "X = 1"},
+        "pricing",
+    )
     assert import_file("pricing/a.py").c.X == 1
     write({"__init__.py": "Y = 2", "b.py": "from . import Y"}, "pricing")
     module = import_file("pricing/a.py")
     assert (module.c.X, module.b.Y) == (1, 2)
+
+
+@pytest.mark.parametrize("file", ["__init__.py", "pricing.py"])
+@pytest.mark.parametrize(
+    "text", ["from pricing.conf import X", "import pkgutil\nX = int(pkgutil.get_data('pricing', 'x'))"]
+)
+def test_the_package_that_the_code_names_is_the_top(file, text):
+    write({"repo/__init__.py": "1 / 0"})
+    write({"__init__.py": "", "conf.py": "X = 3", "x": "3"} | {file: text}, "repo/pricing")
+    assert import_file(f"repo/pricing/{file}").X == 3
+
+
+def test_a_manager_of_an_earlier_release_repeats_its_import():
+    write({"pricing/__init__.py": "1 / 0"})
+    sources = {"__init__.py": b"from pricing.conf import X", "conf.py": b"X = 3"}
+    with use_source("pricing/__init__.py", msgspec.msgpack.encode(sources)):
+        assert import_file("pricing/__init__.py").X == 3
+
+
+@pytest.mark.parametrize("file", ["__init__.py", "main.py"])
+def test_two_packages_keep_their_resources(file):
+    text = "from importlib.resources import files\ndef read(): return (files(__package__) / 'x').read_text()"
+    for name in "pricing", "tariffs":
+        write({"__init__.py": "", "x": name} | {file: text}, name)
+    modules = import_file(f"pricing/{file}"), import_file(f"tariffs/{file}")
+    assert [module.read() for module in modules] == ["pricing", "tariffs"]
+
+
+def test_files_of_a_package_share_its_modules():
+    write({"__init__.py": "", "state.py": "", "a.py": "from . import state", "b.py": "from . import state"}, "pricing")
+    assert import_file("pricing/a.py").state is import_file("pricing/b.py").state
 
 
 @pytest.mark.slow
