@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import json
 from base64 import b64encode
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
@@ -156,3 +157,12 @@ async def test_plans_and_workloads_have_the_volumes_from_the_registry(registries
         ("db", "/data")
     ]
     assert not other.requests, "SWARMLAB_REGISTRIES does not list it"
+
+
+@pytest.mark.parametrize(("seconds", "requests"), [(3600, 1), (0, 2)])
+async def test_the_engine_is_read_again_only_after_a_while(seconds, requests, monkeypatch):
+    monkeypatch.setattr(image_reader, "ENGINE_SECONDS", seconds)
+    reader = image_reader.ImageReader(engine := AsyncMock(**{"get_json.return_value": {}}))
+    for _ in range(2):
+        await reader.read_engine(["db"])
+    assert engine.get_json.await_count == requests

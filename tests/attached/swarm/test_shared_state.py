@@ -134,13 +134,14 @@ async def test_removing_the_state_file_ends_no_pause(start, tmp_path):
         assert (await read_state(process)).paused == "holidays"
 
 
-async def test_the_state_directory_of_another_swarm_is_ignored(start, swarm, monkeypatch):
+@pytest.mark.parametrize(("status", "kept"), [(200, ""), (403, "/srv")], ids=["another id", "id withheld"])
+async def test_the_state_directory_of_another_swarm_is_ignored(start, swarm, monkeypatch, status, kept):
     async with start("laptop") as (_, client):
         await client.rebalance_configure({"shared": "/srv"})
     swarm.configs.clear()
-    monkeypatch.setitem(MANAGER, "/swarm", (200, {"ID": "s2", "Spec": {"Name": "default"}}))
+    monkeypatch.setitem(MANAGER, "/swarm", (status, {"ID": "s2", "Spec": {"Name": "default"}}))
     async with start("laptop") as (process, _):
-        assert (await read_state(process)).settings.shared == ""
+        assert (await read_state(process)).settings.shared == kept
 
 
 @pytest.mark.parametrize("is_trial", [False, True])
@@ -158,6 +159,7 @@ async def test_a_command_shows_the_flags_of_a_dry_run_but_does_not_apply_them(st
     async with start("m2", trial=True, settings={"shared": "/srv"}), start() as (command, client):
         assert (await client.rebalance_status()).settings["shared"] == "/srv"
         assert (await read_state(command)).settings.shared == ""
+        assert not command.shared.attached_host, "it confirms no pause"
 
 
 async def test_concurrent_holders_are_all_kept(start):

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory import compare
+from swarmlab.laboratory.ab.platform_choice import with_platform
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
-from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import MachineEvent
 from swarmlab.laboratory.traces.sources import open_trace
@@ -212,3 +213,11 @@ def test_the_manual_has_the_profiles():
     assert rows["`--platform`"] == [f"`{name}`" for name in PROFILES]
     assert rows["default baseline"] == [f"`{one.baseline}`" for one in PROFILES.values()]
     assert rows["a failed node is noticed after"] == [api.format_duration(one.lost_after) for one in PROFILES.values()]
+
+
+@pytest.mark.parametrize(("has_moves", "platform"), [(True, "docker"), (False, "swarmlab")])
+def test_docker_is_simulated_only_for_arms_that_move(has_moves, platform):
+    setting, arms = Run(workload="", strategy=""), [Arm(strategy="spread")] * 2
+    assert (
+        with_platform(setting, PROFILES["docker"], arms, 1, is_explicit=False, has_moves=has_moves).platform == platform
+    )

@@ -8,6 +8,7 @@ from laboratory.measured_clusters import replicas, write_log
 from swarmlab.api import InvalidSpec, NotFound
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces.formats.stack_directory import name_stacks
 from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_trace
 
 WEB = "services: {web: {image: nginx}}"
@@ -135,3 +136,8 @@ def test_usage_finds_a_stack_under_the_whole_name_of_its_file():
     write({"a-stack.yml": WEB, "b-stack.yml": WEB})
     write_log("node1.txt", replicas("a_web", [1]) | replicas("b-stack_web", [1]))
     assert sorted(open_trace("lab + node*.txt").curve) == [0, 1]
+
+
+def test_a_name_without_further_directories_stays():
+    here = Path.cwd().name
+    assert [*name_stacks([Path("stack.yml"), Path(f"a/{here}/stack.yml")]).values()] == [here, f"a-{here}"]
