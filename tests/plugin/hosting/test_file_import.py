@@ -125,3 +125,11 @@ def test_a_confined_file_reads_nothing_beside_it(text):
             simulate(a_run(limits=CandidateLimits(confined=True)))
     except Unsupported as error:
         pytest.skip(str(error))
+
+
+def test_a_neighbour_that_has_become_a_library_is_left_to_python(tmp_path, monkeypatch):
+    write({"a/mine.py": "from moved_out import VALUE", "a/moved_out.py": "VALUE = 1", "lib/moved_out.py": "VALUE = 2"})
+    assert import_file("a/mine.py").VALUE == 1
+    Path("a/moved_out.py").unlink()
+    monkeypatch.syspath_prepend(tmp_path / "lib")
+    assert import_file("a/mine.py").VALUE == 2

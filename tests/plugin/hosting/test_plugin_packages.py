@@ -72,6 +72,7 @@ def test_each_form_loads_the_package_once_for_a_run(plugin, strategy):
 def test_an_installed_package(point, tmp_path, monkeypatch):
     metadata = {"METADATA": "Name: pricing\nVersion: 1\n", "entry_points.txt": f"[swarmlab]\n{point}\n"}
     write(PACKAGE, "site-packages")
+    write({"pricing/__init__.py": PACKAGE["pricing/__init__.py"] + "\nclass Tariff: name = 'day'"}, "site-packages")
     write(metadata, "site-packages/pricing-1.dist-info")
     monkeypatch.syspath_prepend(tmp_path / "site-packages")
     if point:
@@ -81,9 +82,9 @@ def test_an_installed_package(point, tmp_path, monkeypatch):
         assert measure("pricing.rules.hooks", strategy="pricing.place") == 18
 
 
-@pytest.mark.parametrize("name", ["spread", "random", "easy", "docker", "os.path", "pricing.none", "a-b", ""])
+@pytest.mark.parametrize("name", ["spread", "random", "easy", "docker", "__main__", "os.path", "pricing.none", "a-b", ""])
 def test_other_names_stay(name):
-    write(PACKAGE | {"spread.py": "", "easy.py": ""})
+    write(PACKAGE | {"__main__.py": "", "spread.py": "", "easy.py": ""})
     assert resolve_module_name(name) == name
 
 

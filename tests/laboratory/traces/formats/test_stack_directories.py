@@ -139,5 +139,5 @@ def test_usage_finds_a_stack_under_the_whole_name_of_its_file():
 
 
 def test_a_name_without_further_directories_stays():
-    here = Path.cwd().name
+    here = Path.cwd().name.replace("_", "-")
     assert [*name_stacks([Path("stack.yml"), Path(f"a/{here}/stack.yml")]).values()] == [here, f"a-{here}"]
