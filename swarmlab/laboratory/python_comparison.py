@@ -17,7 +17,8 @@ from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
 from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platform
-from swarmlab.laboratory.ab.trial import Trial, TrialReport
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.runs import (
     WITHOUT_ESTIMATES,

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 import numpy as np
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
-from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.backends import JobResult, RunJob, run_job
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
-from swarmlab.laboratory.ab.trial import Trial, TrialReport
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster

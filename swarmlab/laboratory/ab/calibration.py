@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import derived_rng
 from swarmlab.laboratory.ab.metric_changes import BETTER, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.backends import Backend, JobResult, RunJob
 from swarmlab.laboratory.experiment.measures import measure_of
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns

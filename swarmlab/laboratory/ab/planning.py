@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.instances import find_instances, to_first_instance
 from swarmlab.laboratory.ab.platform_choice import with_platform
 from swarmlab.laboratory.ab.regression import is_later_version
-from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.measures import ESTIMATES, parse_measures
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
 from swarmlab.laboratory.experiment.platforms.profiles import (

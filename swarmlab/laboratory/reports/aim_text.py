@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.baselines import describe_standing, describe_strongest
 from swarmlab.laboratory.ab.summary import join_texts, summary_lines
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 
 
 class _Subject(NamedTuple):

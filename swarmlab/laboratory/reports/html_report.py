@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims

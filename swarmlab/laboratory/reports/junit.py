@@ -8,7 +8,7 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.ab.site_replay import to_metric_name
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.report_text import (
     comparison_heading,

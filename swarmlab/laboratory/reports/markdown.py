@@ -7,7 +7,7 @@ from html import escape
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (

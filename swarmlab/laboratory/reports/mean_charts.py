@@ -5,7 +5,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 from swarmlab.laboratory.ab.intervals import margin_of_error
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.reports.chart import (
     ARMS,

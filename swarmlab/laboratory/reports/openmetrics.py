@@ -12,7 +12,7 @@ from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
 from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import RunResult

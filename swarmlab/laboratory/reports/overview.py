@@ -16,7 +16,7 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WO
 from swarmlab.laboratory.ab.platform_choice import describe_platform
 from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.run_start import AT_THE_END, AT_THE_START
 from swarmlab.laboratory.reports.aim_text import baseline_lines

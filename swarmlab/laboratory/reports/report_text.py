@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricCha
 from swarmlab.laboratory.ab.platform_choice import describe_platform
 from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.summary import join_texts
-from swarmlab.laboratory.ab.trial import MORE_INSTANCES, TrialReport
+from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
 from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.sources import is_scenario

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import Interrupted, RunResult, RunScene
 from swarmlab.laboratory.experiment.scene_observer import SceneObserver, check_length
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, WORSE, MetricChange
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.reports.chart import (

@@ -15,7 +15,8 @@ from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules, compa
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.intervals import interim_looks, intervals
 from swarmlab.laboratory.ab.summary import verdict_sentence
-from swarmlab.laboratory.ab.trial import FailedSeed, Trial
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import FailedSeed
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import FailedRun
 from swarmlab.laboratory.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes

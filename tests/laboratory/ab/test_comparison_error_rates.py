@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, run_pairs
 from swarmlab.laboratory.ab.comparison import ComparisonRules
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment import run_metrics, simulate
 from swarmlab.laboratory.experiment.backends import JobResult, RunJob
 from swarmlab.laboratory.experiment.measures import parse_measures

@@ -11,7 +11,8 @@ from command_line import run_command
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.reports.junit import junit_report

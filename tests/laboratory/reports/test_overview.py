@@ -8,7 +8,7 @@ from swarmlab.cli.laboratory.ab import tables
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.summary import _suggest_metric, describe_possible_loss
-from swarmlab.laboratory.ab.trial import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import ArmAims
 from swarmlab.laboratory.reports.openmetrics import _ScorecardRow
 from swarmlab.laboratory.reports.overview import ResultCell, to_overview

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.ab.trial import SeedMetrics, TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial_report import SeedMetrics, TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.reports.mean_charts import bar_chart, compute_means, label_metric, line_chart
 from swarmlab.laboratory.reports.paper import write_paper

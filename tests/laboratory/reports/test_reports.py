@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.experiment.scene_observer import MOST_NODES
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -9,7 +9,7 @@ from swarmlab.cli.laboratory.ab.tables import print_report, print_sweep
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.ab.trial import TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, Run, name_arms
 from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.html_report import html_report, sweep_html

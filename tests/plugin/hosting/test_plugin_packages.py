@@ -82,7 +82,9 @@ def test_an_installed_package(point, tmp_path, monkeypatch):
         assert measure("pricing.rules.hooks", strategy="pricing.place") == 18
 
 
-@pytest.mark.parametrize("name", ["spread", "random", "easy", "docker", "__main__", "os.path", "pricing.none", "a-b", ""])
+@pytest.mark.parametrize(
+    "name", ["spread", "random", "easy", "docker", "__main__", "os.path", "pricing.none", "a-b", ""]
+)
 def test_other_names_stay(name):
     write(PACKAGE | {"__main__.py": "", "spread.py": "", "easy.py": ""})
     assert resolve_module_name(name) == name

@@ -23,8 +23,9 @@ from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.baselines import worst_verdict
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
-from swarmlab.laboratory.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
+from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.backends import create_backend
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
 from swarmlab.laboratory.reports.report_text import list_failures

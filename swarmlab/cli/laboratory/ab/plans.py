@@ -15,7 +15,7 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.planning import ConflictingSettings, TrialRequest, create_plan, prepare_arms
 from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platform
-from swarmlab.laboratory.ab.trial import TrialPlan
+from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.measures import ESTIMATES
 from swarmlab.laboratory.experiment.runs import NO_COST, WITHOUT_ESTIMATES, Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, open_machines, open_trace

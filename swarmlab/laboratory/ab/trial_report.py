@@ -1,0 +1,153 @@
+"""The plan of an A/B test, and its report."""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules
+from swarmlab.laboratory.ab.site_replay import (
+    ReplayGap,
+)
+from swarmlab.laboratory.experiment.runs import Arm, Run
+
+MORE_INSTANCES = "Give one file for each seed, as in app-{seed}.csv, or cut a long trace with --windows N."
+
+
+class TrialPlan(api.Value, frozen=True, kw_only=True):
+    """Arms, seeds and rules of a comparison. Equal plans give equal reports on every backend."""
+
+    #: The baselines, then the candidates, with names from `name_arms`.
+    arms: tuple[Arm, ...]
+    #: An assumed objective is that of the first baseline.
+    baseline_count: int = 1
+    #: Cluster, workload, warm-up and horizon of all runs. Its strategy and seed are not used.
+    setting: Run
+    seeds: int = 30
+    first_seed: int = 1
+    rules: ComparisonRules = ComparisonRules()
+    #: Stop as soon as each candidate is better or worse.
+    early: bool = True
+    #: Each seed runs the next part of the workload, of this length in whole seconds; 0: all of it.
+    window: api.Duration = api.Duration(0)
+    #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
+    #: the result varies with the workload. See `has_intervals`.
+    same_tasks: bool = False
+    #: Each seed reads other files.
+    has_instances: bool = False
+    #: Arms that can move running tasks.
+    rebalancing_arms: tuple[str, ...] = ()
+    #: Sentences about the workload, for the report.
+    notes: tuple[str, ...] = ()
+    #: Candidates that have the first baseline's code and settings for all but moves.
+    placing_alike: tuple[str, ...] = ()
+    #: Whether a candidate adds to the baseline's strategy that it switches machines off.
+    is_about_power: bool = False
+    #: What the commit of the baseline lacks, if it runs the current code for that reason.
+    missing: str = ""
+    #: {plugin that measures all arms: the arm whose version and options it has}
+    measure_owners: Mapping[str, str] = {}
+    #: Whether a later version of the baseline supplies the objective and the custom metrics.
+    accepts_metrics: bool = False
+    #: Whether the baseline has plugins or a strategy without an aim, which the objective of `spread` need not fit.
+    needs_objective: bool = False
+
+    @property
+    def baselines(self) -> tuple[Arm, ...]:
+        return self.arms[: self.baseline_count]
+
+    @property
+    def candidates(self) -> tuple[Arm, ...]:
+        return self.arms[self.baseline_count :]
+
+    @property
+    def pair_count(self) -> int:
+        """The number of comparisons, which share the allowed error."""
+        return self.baseline_count * len(self.candidates)
+
+    def is_baseline(self, name: str) -> bool:
+        return any(arm.name == name for arm in self.baselines)
+
+    @property
+    def has_intervals(self) -> bool:
+        """Whether readers get intervals: the seeds vary the workload, or what varies on a real site, too."""
+        return not self.same_tasks or any(arm.is_site_model for arm in self.arms)
+
+    def setting_at(self, seed: int) -> Run:
+        """Return the setting of the runs of a seed."""
+        if not self.window:
+            return self.setting
+        start, end = ((seed - self.first_seed + step) * self.window // api.SECOND for step in (0, 1))
+        return replace(self.setting, workload=f"{self.setting.workload} | slice:when={start}s-{end}s,running=keep")
+
+
+class FailedSeed(api.Value, frozen=True, kw_only=True):
+    """Failed run. Its seed is not used for the comparison of its arm."""
+
+    arm: str
+    seed: int
+    error: str
+    #: As in `FailedRun`.
+    never_ends: bool = False
+
+
+class SeedMetrics(api.Value, frozen=True, kw_only=True):
+    """Metrics of one run, without those that depend on the machine."""
+
+    arm: str
+    seed: int
+    metrics: Mapping[str, float]
+    held_back: MoveObstacles = MoveObstacles()
+    #: As in `RunResult`.
+    failed_estimates: tuple[str, ...] = ()
+
+
+class TrialReport(api.Value, frozen=True, kw_only=True):
+    """Result of a comparison."""
+
+    plan: TrialPlan
+    #: The worst of all candidates' verdicts.
+    verdict: str
+    #: In a question about a site whose log has waits.
+    replay: ReplayGap | None = None
+    #: One for each candidate, with the baseline that decides its verdict.
+    comparisons: tuple[Comparison, ...]
+    failures: tuple[FailedSeed, ...] = ()
+    #: The successful runs, by arm and seed.
+    runs: tuple[SeedMetrics, ...] = ()
+    #: Number of seeds that were run; after an interruption, those that all arms have finished.
+    seeds: int
+    #: Whether the user stopped it.
+    interrupted: bool = False
+    #: Notes of the runs, such as tasks that fit on no machine.
+    notes: tuple[str, ...] = ()
+    #: Those of them that point to a bug in a plugin.
+    plugin_notes: tuple[str, ...] = ()
+    #: Command that repeats the comparison, and version that ran it.
+    command: str = ""
+    version: str = ""
+
+    @property
+    def all_comparisons(self) -> list[Comparison]:
+        """One for each candidate and baseline."""
+        return [one for comparison in self.comparisons for one in comparison.by_baseline]
+
+    def for_readers(self) -> "TrialReport":
+        """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""
+        report, plan = self.without_misleading_intervals(), self.plan
+        labels = {arm.name: arm.label for arm in plan.arms}
+        arms = tuple(replace(arm, name=arm.label, title="") for arm in plan.arms)
+        return replace(
+            report,
+            plan=replace(plan, arms=arms, rebalancing_arms=tuple(labels[arm] for arm in plan.rebalancing_arms)),
+            comparisons=tuple(one.with_names(labels) for one in report.comparisons),
+            failures=tuple(replace(one, arm=labels[one.arm]) for one in report.failures),
+            runs=tuple(replace(one, arm=labels[one.arm]) for one in report.runs),
+        )
+
+    def without_misleading_intervals(self) -> "TrialReport":
+        """Return the report without intervals that a reader would take for the variation between workloads."""
+        if self.plan.has_intervals:
+            return self
+        return replace(self, comparisons=tuple(comparison.without_intervals() for comparison in self.comparisons))
