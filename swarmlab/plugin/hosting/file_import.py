@@ -266,7 +266,7 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
     """Return whether Python finds a module that comes before the one in `folder`.
 
     One in the working directory or beside another plugin does not, although `sys.path` may have these folders. Nor
-    does the file's own package, until Python has imported it.
+    does the file's own package, until Python has imported it, or an installed copy of that package.
     """
     if name == "swarmlab" or name in sys.stdlib_module_names:
         return True
@@ -278,6 +278,12 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
         return False
     if is_package and home == folder.resolve():
         return shares and name in sys.modules
+    if (
+        is_package
+        and (folder / name / INIT).is_file()
+        and any(_PLUGIN_CODE.search(one.read_bytes()) for one in (home / name).rglob("*.py"))
+    ):
+        return False
     if home.name.endswith("-packages"):
         return True
     if home == folder.resolve():

@@ -49,6 +49,8 @@ _RESERVED = frozenset(
 QUEUE_PREFIX = "queue-"
 #: Beginning of the names of the packages that `plugin new` writes.
 PACKAGE_PREFIX = "swarmlab_"
+#: Variables of a plugin without which its hooks would be called or judged otherwise.
+_DECLARATIONS = ("aim", "rebalance_every")
 #: Plugins that every cluster uses.
 DEFAULT_PLUGINS = ("affinity",)
 #: {name that a default plugin has beside a file with its usual name: the usual name}
@@ -418,6 +420,10 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
     else:
         plugin, _ = look_up(DEFAULT_ALIASES.get(spec, spec), catalog.plugins, "plugin", catalog)
     name = to_plugin_name(spec)
+    # A package imports its hooks, but seldom the declarations beside them.
+    for hook in hooks_of(plugin) if isinstance(plugin, ModuleType) and hasattr(plugin, "__path__") else ():
+        beside = getattr(getattr(plugin, hook, None), "__globals__", {})
+        vars(plugin).update({key: beside[key] for key in _DECLARATIONS if key in beside and not hasattr(plugin, key)})
     if isinstance(plugin, type):
         try:
             plugin = plugin()

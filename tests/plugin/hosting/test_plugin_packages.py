@@ -79,7 +79,16 @@ def test_an_installed_package(point, tmp_path, monkeypatch):
         write({"prices.py": "1 / 0", "cheap.py": "1 / 0"})
         assert measure("prices", strategy="cheap") == 18
     else:
-        assert measure("pricing.rules.hooks", strategy="pricing.place") == 18
+        assert measure("pricing.rules.hooks", strategy="pricing") == 18
+    write(PACKAGE | {"pricing/price.txt": "1"}, "work")
+    assert measure("./work/pricing") == 2
+
+
+def test_a_package_has_the_declarations_beside_its_hooks():
+    rules = f"aim, rebalance_every = 'pack', 60 * 10**9\n{HOOK}def swarmlab_rebalance(cluster): pass"
+    write({"__init__.py": "from .rules import swarmlab_rebalance\naim = 'spread'", "rules.py": rules}, "pricing")
+    plugin = Host.load("spread", ["./pricing"]).hooks.plugins["pricing"]
+    assert (plugin.aim, plugin.rebalance_every) == ("spread", 60 * 10**9)
 
 
 @pytest.mark.parametrize(
