@@ -482,6 +482,9 @@ class ClusterView(RenamedMembers, ABC):
         services = ServiceMapping(self.services)
         return tuple(services.values() if name is None else map(services.__getitem__, services.index.find(name, stack)))
 
+    def _mark_lasting(self) -> None:
+        """Record that the running custom metric is pure, and has read neither a time nor usage."""
+
     def _list_service_changes(self, since: int) -> ServiceChanges:  # noqa: ARG002
         """Return how the services differ from those of the call that has returned this stamp."""
         return 0, self._find_services(), None

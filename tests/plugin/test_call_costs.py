@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Catalog, hookimpl
+from swarmlab.plugin import Catalog, Host, hookimpl
 from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.scheduling.scheduler import object_views
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_task
 from tests.plugin.hook_builders import a_host, counts, place
 
@@ -115,3 +116,29 @@ def test_a_move_resets_the_uptime():
     cache = object_views.TaskViewCache()
     seen = [cache.convert(task, START + passed) for passed in (60, 70)]
     assert [(each.run_time, each.uptime) for each in seen] == [(60, 10), (70, 20)]
+
+
+PLANS = []
+
+
+@pytest.mark.parametrize(
+    ("measure", "is_reused"),
+    [
+        (lambda cluster: {"own": len(cluster.tasks) + len(PLANS)}, True),
+        (lambda cluster: {"own": cluster.now_seconds + sum(each.age_seconds for each in cluster.tasks)}, False),
+        (lambda cluster: {"own": PLANS.append(0) or len(PLANS)}, False),
+    ],
+)
+def test_a_pure_metric_is_reused_until_the_cluster_or_its_plugin_changes(measure, is_reused, monkeypatch):
+    calls, sample = [], Host.sample_measures
+    monkeypatch.setattr(Host, "sample_measures", lambda *given: calls.append(0) or sample(*given))
+
+    def run():
+        PLANS.clear()
+        workload = "poisson:rate=4/h,lifetime=20m,tasks=5 | services"
+        return run_with(workload, measure=measure, rebalance=lambda cluster: PLANS.append(0)).series["own"]
+
+    series, count = run(), len(calls)
+    monkeypatch.setattr(SchedulerView, "lasting_measures", 0)
+    assert run() == series
+    assert (count < (len(calls) - count) / 2) is is_reused

@@ -16,6 +16,7 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_calls import HookCalls
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class CustomMetrics:
@@ -29,14 +30,33 @@ class CustomMetrics:
         self._errors: dict[HookCalls, str] = {}
         #: The error of the last sample, if a plugin has missed a service. That may still arrive.
         self._unresolved: api.PluginError | None = None
+        #: `_read_inputs` and the second of the last sample, if its values depend on nothing else.
+        self._lasting: tuple[object, float] | None = None
 
     def sample(self, at: float) -> None:
+        """Take a sample. Pure functions are not called again while nothing changes that they may read."""
+        if not self._samples:
+            return
+        view = self._cluster.current_view()
+        if self._lasting is not None and self._lasting[0] == self._read_inputs(view):
+            for samples in self._samples.values():
+                samples[at] = samples[self._lasting[1]]
+            return
+        self._call_hooks(view, at)
+        functions = sum(len(host.hooks.measures) for host in self._samples)
+        is_lasting = view.lasting_measures == functions and not self._errors
+        self._lasting = (self._read_inputs(view), at) if is_lasting else None
+
+    def _read_inputs(self, view: SchedulerView) -> object:
+        return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]
+
+    def _call_hooks(self, view: SchedulerView, at: float) -> None:
         """Call the hooks. One that fails on a cluster without tasks, as a share of them does, has no value then."""
         self._unresolved = None
         for host, samples in self._samples.items():
             if host in self._errors:
                 continue
-            view = self._cluster.current_view()
+            view.rng.seed(0)  # A plugin and its copy draw the same numbers.
             try:
                 samples[at] = host.sample_measures(view)
             except api.PluginError as error:

@@ -50,6 +50,8 @@ class PluginCaller:
     def __init__(self, *, strict: bool, deadlines: DeadlineRunner | None, limits: FaultPolicy) -> None:
         #: Whether a fault ends the run.
         self.strict = strict
+        #: The number of calls so far. Each may change the state of a plugin.
+        self.calls = 0
         self.deadlines = deadlines
         self.limits = limits
         #: Called for each result, for observers; it cannot change anything.
@@ -90,6 +92,7 @@ class PluginCaller:
             (scope and self.is_blocked(plugin, scope)) or self.is_blocked(plugin, hook)
         ):
             return otherwise
+        self.calls += 1
         if scope:
             self._scopes[plugin, hook] = scope
         deadlines = self.deadlines

@@ -127,6 +127,14 @@ class StoreReads(StepwiseView):
         stored = map(self.snapshot.service, self._root.base.find_services(name, stack))
         return tuple(map(to_service_view, filter(None, stored)))
 
+    def _mark_lasting(self) -> None:
+        self._root.lasting_measures += 1
+
+    @property
+    def lasting_measures(self) -> int:
+        """The number of calls of `_mark_lasting`."""
+        return self._root.lasting_measures
+
     def _list_service_changes(self, since: int) -> ServiceChanges:
         return self._root.service_cache.list_changes(self.services, since)
 

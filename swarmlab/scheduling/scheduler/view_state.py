@@ -76,6 +76,7 @@ class SharedViewState(Generic[View]):
         self.is_of_round = False
         #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
         self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
+        self.lasting_measures = 0
         self.move_rules = MoveRules()
         #: No node takes a group for which the rule of a plugin fails: a move can wait.
         self.needs_all_rules = False

@@ -78,6 +78,8 @@ class PlainCalls:
         self._costs_key: object = None
         #: Calls until the next search for equal nodes.
         self._unshared = 0
+        #: The version of the cluster that was measured last.
+        self._measured = -1
 
     def __deepcopy__(self, _: object) -> None:
         """Leave a copy of the strategy without calls, so that it creates its own."""
@@ -278,7 +280,11 @@ class PlainCalls:
 
     def measure(self, view: ClusterView, options: Mapping[str, Any]) -> Any:
         """Return the measures."""
-        return self._call(self._prepare(view, options=options))
+        result = self._call(self._prepare(view, options=options))
+        is_idle, self._measured = view.version == self._measured, view.version  # Otherwise the proof seldom pays.
+        if is_idle and not (self._objects.reader.has_read_time or find_doubt(self.function, is_plain=True)):
+            view._mark_lasting()
+        return result
 
     def rebalance(self, view: ClusterView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
         """Return the moves. After each one that a generator yields, the objects show the cluster with it."""

@@ -26,7 +26,7 @@ import numpy as np
 
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.resources import limit_memory
-from swarmlab.plugin import Group, Placement, Strategy
+from swarmlab.plugin import Group, NodeView, Placement, ServiceView, Strategy, TaskView
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
 from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
@@ -78,7 +78,7 @@ def _prepare_forks() -> None:
     members_of(Strategy)
     for method in (Strategy.score, Strategy.place):
         types_of(method)
-    for kind in (Group, Placement):
+    for kind in (Group, Placement, NodeView, ServiceView, TaskView):
         msgspec.msgpack.Decoder(kind)  # It stores the types of the fields in the classes.
 
 

@@ -169,6 +169,8 @@ class PluginServer(PluginConnection):
             # A manager of release 0.6 or 0.7 may still run after its package was replaced on disk.
             if name == "_list_service_changes":
                 return 0, self.call(target, "_find_services", (None, ""), tuple[ServiceView, ...]), None
+            if name == "_mark_lasting":
+                return None
             if name == "_serials":
                 return (super().call(target, "serial", (), int),) * 3
             if name in ("_serial", "_find_services", "_list_node_tasks"):

@@ -47,6 +47,7 @@ _BULK_READS = (
     "_find_services",
     "_list_node_tasks",
     "_list_service_changes",
+    "_mark_lasting",
 )
 #: Calls of `ClusterView.after`, by the type of their argument.
 BRANCHES: Mapping[str, type[Any]] = {
