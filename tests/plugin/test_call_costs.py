@@ -12,6 +12,8 @@ from swarmlab import api
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Catalog, Host, hookimpl
+from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
+from swarmlab.plugin.hosting.processes.plugin_wire import PluginConnection
 from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.scheduling.scheduler import object_views
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -142,3 +144,17 @@ def test_a_pure_metric_is_reused_until_the_cluster_or_its_plugin_changes(measure
     monkeypatch.setattr(SchedulerView, "lasting_measures", 0)
     assert run() == series
     assert (count < (len(calls) - count) / 2) is is_reused
+
+
+def test_a_metric_about_a_service_ends_with_it():
+    workload = "poisson:rate=12/h,lifetime=10m,tasks=8 | services"
+    result = run_with(workload, measure=lambda view: {"own": view.group_of("task-0").count})
+    assert result.metrics["own"] == 1
+    assert "has a value in only" in str(result.notes)
+
+
+def test_an_earlier_manager_sends_all_services(monkeypatch):
+    monkeypatch.setattr(PluginConnection, "call", lambda _, target, name, *rest: {"_find_services": ("web",)}[name])
+    server = PluginServer(None)
+    assert server.call(1, "_list_service_changes", (7,), None) == (0, ("web",), None)
+    assert server.call(1, "_mark_lasting", (), None) is None

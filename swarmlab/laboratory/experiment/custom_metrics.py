@@ -103,7 +103,7 @@ class CustomMetrics:
         silent = [
             f"{hook.plugin} has measured nothing; the workload may lack the labels that it reads"
             for hook in self._own.hooks.measures
-            if hook.plugin not in measuring
+            if hook.plugin not in measuring and result.done == 1
         ]
         notes[:0] = silent
         if result.reasons is not None:

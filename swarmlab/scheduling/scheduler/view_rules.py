@@ -279,7 +279,10 @@ class PlacementRules(StoreReads):
     def score_parts(self, group: Group) -> tuple[Scores, ...]:
         cached = self._cache_of(group)
         if cached.parts is None:
-            parts = self._root.host.score(group, self) + cached.rules.scores(self.table)
+            host = self._root.host
+            # A score may rely on the filters, which are not called for a job that fits only in part.
+            is_unfiltered = group.job and host.hooks.filters and not self.needs_filters(group)
+            parts = (() if is_unfiltered else host.score(group, self)) + cached.rules.scores(self.table)
             terms = self.binding_terms(group)
             cached.parts = (*parts, *affinity.weighted_scores(group, terms, self.table)) if terms else parts
         return cached.parts

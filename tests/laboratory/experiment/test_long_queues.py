@@ -242,3 +242,33 @@ def test_a_job_that_stops_and_starts_in_one_turn_has_different_nodes(gpus, table
     workload = table(HEAD, f"a,0,100,100,2,1,{gpus},1,0,u", "b,10,10,10,1,1,0,0,0,u")
     run_workload(workload, "2x8cpu/32GiB/gpu_0=1000", "binpack", queue=restart)
     assert [parts[0].plan.placements[0].counts.tolist() for parts in plans] == [[1, 1], [1], [1, 1]]
+
+
+@pytest.mark.parametrize(("rule", "started"), [("False", "ac"), ("task.age_seconds > 3", "abc")])
+def test_a_job_that_a_filter_always_rejects_does_not_block_the_queue(rule, started, table):
+    lines = "from swarmlab.plugin import hookimpl", "@hookimpl"
+    plugin = table(*lines, f"def swarmlab_filter(task): return task.cpus < 2 or {rule}", name="small.py")
+    workload = table("job,arrival,lifetime,cpus", "a,0,50,1", "b,1,50,2", "c,2,50,1")
+    jobs = run_workload(workload, CLUSTER, plugins=[plugin], queue="fcfs").jobs
+    assert [job.job for job in jobs if job.start_seconds is not None] == [*started]
+
+
+class ReadsScores(Strategy):
+    name = "reads-scores"
+
+    def place(self, groups, view):
+        for group in groups:
+            view.scores(group)
+        return super().place(groups, view)
+
+
+def test_a_score_can_rely_on_its_filter_for_a_job_that_fits_in_part(table):
+    plugin = table(
+        "from swarmlab.plugin import hookimpl",
+        "@hookimpl\ndef swarmlab_filter(node): return 'price' in node.labels",
+        "@hookimpl\ndef swarmlab_score(node): return float(node.labels['price'])",
+        name="priced.py",
+    )
+    workload = table("job,arrival,lifetime,count,cpus", "a,0,50,2,2", "b,1,50,2,2")
+    result = run_workload(workload, "2x2cpu/8GiB@price=1+1x2cpu/8GiB", ReadsScores, plugins=[plugin])
+    assert result.metrics["placed"] == 4

@@ -6,6 +6,7 @@ from functools import cache
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -16,6 +17,7 @@ from swarmlab.laboratory.traces.trace import (
     STACK_SERVICES,
     UNIT_ADVICE,
     TaskKind,
+    TraceJob,
     amounts,
     is_global,
     job_bounds,
@@ -23,7 +25,9 @@ from swarmlab.laboratory.traces.trace import (
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class RejectedTasks(NamedTuple):
@@ -52,12 +56,44 @@ def _describe_refusal(kind: TaskKind, count: int, why: str, nodes: Sequence[api.
 def find_rejected(
     trace: Trace, specs: Sequence[api.TaskSpec], arrives: NDArray[np.bool_], nodes: Sequence[api.Node], host: Host
 ) -> RejectedTasks:
-    """Return the tasks that fit on no machine, and all tasks of the jobs that do not fit as a whole.
+    """Return the tasks that are left out, since they can never start.
 
-    `specs` has the spec of each kind, `arrives` whether each task arrives within the run. Plugins have no part in this,
-    so all arms of an A/B test get the same tasks.
+    `specs` has the spec of each kind, `arrives` whether each task arrives within the run. Plugins count only under a
+    queue, which such a job would block; and not beside services, for which a filter may wait.
     """
-    host = Host(host.strategy)
+    rejected, hooks = _find_oversized(trace, specs, arrives, nodes, Host(host.strategy)), host.hooks
+    has_rules = not all(is_shipped(each.function) for each in (*hooks.filters, *hooks.limits, *hooks.affinities))
+    if not (has_rules and hooks.queues and trace.jobs) or any(kind.service for kind in trace.kinds):
+        return rejected
+    view, known, names = empty_view(nodes, (), host, EPOCH), dict[object, bool](), []
+    for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
+        if arrives[first] and not rejected.mask[first]:
+            parts = Counter(trace.kind[first:after].tolist()).items()
+            if (key := (*parts, job.user, job.queue, job.priority)) not in known:
+                known[key] = all(_is_allowed(job, trace.kinds[kind], specs[kind], count, view) for kind, count in parts)
+            if not known[key]:
+                rejected.mask[first:after] = True
+                names.append(job.name)
+    if names:
+        rejected.notes.append(
+            f"Jobs left out, since a plugin rejects them on the empty machines: {len(names):,} ({join_names(names)})"
+        )
+    return rejected
+
+
+def _is_allowed(job: TraceJob, kind: TaskKind, spec: api.TaskSpec, count: int, view: SchedulerView) -> bool:
+    """Return whether the plugins let these tasks of a job start on the empty machines, or may do so at another time."""
+    task = api.Task(spec=spec, service_annotations=api.Annotations(name=kind.name, labels=kind.labels))
+    group = to_group(f"{kind.name}:{job.name}", task, None, count)
+    group = replace(group, job=job.name, user=job.user, queue=job.queue, priority=job.priority)
+    has_room = view.capacity_without_affinity(group).sum() >= count
+    return bool(has_room) or any(each.is_timed for each in view.read_filters(group))
+
+
+def _find_oversized(
+    trace: Trace, specs: Sequence[api.TaskSpec], arrives: NDArray[np.bool_], nodes: Sequence[api.Node], host: Host
+) -> RejectedTasks:
+    """Return the tasks that fit on no machine, and all tasks of the jobs that do not fit as a whole."""
     counts = np.bincount(trace.kind[arrives], minlength=len(specs))
     wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
     refused = find_unplaceable(wanted, nodes, host, [kind.labels for kind in trace.kinds])

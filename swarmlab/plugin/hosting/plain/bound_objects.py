@@ -12,6 +12,7 @@ from typing import Any, NoReturn, TypeVar
 
 from swarmlab import api
 from swarmlab.api.images import NO_IMAGE, without_digest
+from swarmlab.api.service_labels import WORKLOAD
 from swarmlab.plugin.names import record_name, record_remark
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 
@@ -59,9 +60,16 @@ def _read_running(member: str, task: Any) -> int:
 
 def _read_task_age(task: Any) -> int:
     age, stored = _read_age(task), task._stored
-    if stored.node_id and stored.age - stored.uptime > max(NOTED_WAIT, age // 10):
+    has_uptime = stored.uptime or not stored.run_time  # Managers before 0.8 send none.
+    if stored.node_id and has_uptime and stored.age - stored.uptime > max(NOTED_WAIT, age // 10):
         record_remark(_HAS_WAITED)
     return age
+
+
+def _read_limits(task: Any) -> object:
+    if any(key.startswith((WORKLOAD, "swarmlab.kube.")) for key in task.labels):
+        record_remark("it reads the limits of a Kubernetes pod, which are not available, and gets 0")
+    return task._stored.limits
 
 
 def _has_slots(task: Any) -> bool:
@@ -158,7 +166,7 @@ class BoundKind(BoundService, frozen=True):
         return [task for task in self._reader.list_tasks() if task.service == self.name]
 
 
-@_with_members(age=_read_task_age, image=_read_image)
+@_with_members(age=_read_task_age, limits=_read_limits, image=_read_image)
 @_with_members(run_time=partial(_read_running, "run_time"), uptime=partial(_read_running, "uptime"))
 class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
     """A stored task. It lasts until a task of its node changes."""
