@@ -74,11 +74,10 @@ def find_rejected(
             if not known[key]:
                 rejected.mask[first:after] = True
                 names.append(job.name)
-    if names:
-        rejected.notes.append(
-            f"Jobs left out, since a plugin rejects them on the empty machines: {len(names):,} ({join_names(names)})"
-        )
-    return rejected
+    if not names:
+        return rejected
+    note = f"Jobs left out, since a plugin rejects them on the empty machines: {len(names):,} ({join_names(names)})"
+    return rejected._replace(notes=[*rejected.notes, note])
 
 
 def _is_allowed(job: TraceJob, kind: TaskKind, spec: api.TaskSpec, count: int, view: SchedulerView) -> bool:
