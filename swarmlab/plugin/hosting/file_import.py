@@ -34,6 +34,7 @@ _shared: dict[Path, tuple[ModuleType, "FileImport"]] = {}
 _PREFIX = "swarmlab_file_"
 #: The first word of a string, such as the package in `files("pricing.data")`.
 _RESOURCE_HOME = re.compile(rb"""["'](\w+)["'.]""")
+_DYNAMIC_IMPORT = re.compile(rb"importlib\b.*\b(resources|import_module)\b|\bpkgutil\b")
 _PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\bStrategy\)")
 
 
@@ -74,10 +75,11 @@ class FileImport:
         imports = self._read_imports()
         names = {name.partition(".")[0] for name, ups in imports if ups is None}
         is_regular, is_module = (self._folder / INIT).is_file(), self.entry != INIT
-        code = b"".join(self.sources.values()) if is_regular and names & {"importlib", "pkgutil"} else b""
+        code = b"".join(filter(_DYNAMIC_IMPORT.search, self.sources.values())) if is_regular else b""
         names.update(map(bytes.decode, _RESOURCE_HOME.findall(code)))
         for home in homes:
-            if home.name in names and (not is_module or self._find(home.name) in ("", self.entry)):
+            twin = self._find(home.name) if is_module else ""
+            if home.name in names and (not twin or (is_regular and twin == self.entry)):
                 return home
         members = (name for name, ups in imports if ups == 0 and name.isidentifier() and not self._find(name))
         reaches = any((ups or 0) > 0 for _, ups in imports) or (is_module and (b"__package__" in code or any(members)))

@@ -125,7 +125,12 @@ def test_errors_name_their_remedy(files, spec, remedy):
 
 def test_a_file_that_does_not_need_its_package_leaves_it_alone():
     write(
-        {"__init__.py": "1 / 0", "a.py": "from . import b\nimport c, importlib.util", "b.py": "", "c.py": "X = 1"},
+        {
+            "__init__.py": "1 / 0",
+            "a.py": "from . import b\nimport c, importlib.util\nN = 'pricing'",
+            "b.py": "",
+            "c.py": "X = 1",
+        },
         "pricing",
     )
     assert import_file("pricing/a.py").c.X == 1
@@ -142,6 +147,11 @@ def test_the_package_that_the_code_names_is_the_top(file, text):
     write({"repo/__init__.py": "1 / 0"})
     write({"__init__.py": "", "conf.py": "X = 3", "x": "3"} | {file: text}, "repo/pricing")
     assert import_file(f"repo/pricing/{file}").X == 3
+
+
+def test_a_file_may_have_the_name_of_its_plain_directory():
+    write({"pricing.py": "X = 3\nimport helper", "helper.py": "from pricing import X"}, "pricing")
+    assert import_file("pricing/pricing.py").helper.X == 3
 
 
 def test_a_manager_of_an_earlier_release_repeats_its_import():
