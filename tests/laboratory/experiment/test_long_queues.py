@@ -253,6 +253,14 @@ def test_a_job_that_a_filter_always_rejects_does_not_block_the_queue(rule, start
     assert [job.job for job in jobs if job.start_seconds is not None] == [*started]
 
 
+def test_admission_sees_the_requested_time_of_each_job(table):
+    lines = "from swarmlab.plugin import hookimpl", "@hookimpl"
+    plugin = table(*lines, "def swarmlab_filter(task): return task.labels['swarmlab.runtime'] == '9s'", name="short.py")
+    workload = table("job,arrival,lifetime,requested,cpus", "a,0,5,9,1", "b,1,5,50,1", "c,2,5,9,1")
+    result = run_workload(workload, CLUSTER, plugins=[plugin], queue="fcfs", skip_estimates=True)
+    assert result.rejected_jobs == ("b",)
+
+
 class ReadsScores(Strategy):
     name = "reads-scores"
 

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.players.trace_objects import job_labels
 from swarmlab.laboratory.experiment.repacking import empty_view, find_unplaceable
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import (
@@ -69,7 +70,7 @@ def find_rejected(
     for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
         if arrives[first] and not rejected.mask[first]:
             parts = Counter(trace.kind[first:after].tolist()).items()
-            if (key := (*parts, job.user, job.queue, job.priority)) not in known:
+            if (key := (*parts, job.user, job.queue, job.priority, job.requested)) not in known:
                 known[key] = all(_is_allowed(job, trace.kinds[kind], specs[kind], count, view) for kind, count in parts)
             if not known[key]:
                 rejected.mask[first:after] = True
@@ -82,7 +83,7 @@ def find_rejected(
 
 def _is_allowed(job: TraceJob, kind: TaskKind, spec: api.TaskSpec, count: int, view: SchedulerView) -> bool:
     """Return whether the plugins let these tasks of a job start on the empty machines, or may do so at another time."""
-    task = api.Task(spec=spec, service_annotations=api.Annotations(name=kind.name, labels=kind.labels))
+    task = api.Task(spec=spec, service_annotations=api.Annotations(name=kind.name, labels=job_labels(kind, job)))
     group = to_group(f"{kind.name}:{job.name}", task, None, count)
     group = replace(group, job=job.name, user=job.user, queue=job.queue, priority=job.priority)
     has_room = view.capacity_without_affinity(group).sum() >= count
