@@ -296,7 +296,7 @@ def test_examples_of_the_page_are_valid(tmp_path: Path) -> None:
     (tmp_path / "tasks.csv").write_text(textwrap.dedent(sheet))
     assert [len(open_trace(str(tmp_path / name))) for name in ("example.json", "tasks.csv")] == [2, 4]
     shapes = re.findall(r"^    (?:--cluster )?([0-9]+x[0-9]\S+)$", page, re.MULTILINE)
-    assert [len(open_machines(shape)[0]) for shape in shapes] == [100, 100, 3, 3000]
+    assert [len(open_machines(shape)[0]) for shape in shapes] == [100, 100, 3, 9200]
     assert open_trace("poisson | machines:100x16cpu/64GiB@rack=r1..r10 | failures:mtbf=90d,mttr=2h,by=rack").machines
     assert len(open_trace("services:count=200,replicas=pareto:1:1.2 + poisson:rate=3/s,cpu=0.5 | inflate:1.3")) > 13_000
 
