@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.disk.directory import replace_file
-from swarmlab.scheduling.rebalancer.settings import PLAN, TRIAL, format_settings
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, format_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, configure_start, load_state, state_changes
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.state_entries import (
@@ -81,6 +81,8 @@ class SharedState:
         self._is_command = state_dir is None
         #: Whose flags apply. A single command takes those of the running `attach`, unless that is a dry run.
         self._process = _COMMAND
+        #: The mode of a process without a state directory, whatever the cluster has stored.
+        self._own_mode = PLAN
         if state_dir is not None:
             self._process = hashlib.sha256(repr((socket.gethostname(), state_dir.resolve())).encode()).hexdigest()[:12]
             if not (state_dir / STATE_FILE).exists():  # Otherwise its removal would count as the end of all pauses.
@@ -108,6 +110,7 @@ class SharedState:
 
     async def start(self, flags: Mapping[str, str]) -> None:
         """Replace the flags of the last start by these settings, and synchronize. Raises `InvalidSpec`."""
+        self._own_mode = AUTO if flags.get("mode") == AUTO else PLAN
         if self._is_foreign:
             self._record("state-file-ignored", {"why": "it belongs to another cluster"})
         else:
@@ -253,13 +256,15 @@ class SharedState:
         entries = to_entries(state, self._local, self._process)
         if self._is_command and "mode" in state.from_flags:  # Its own mode is not that of `attach`.
             key = f"flag.{self._process}.mode"
-            entries = merge_entries({key: PLAN}, {key: self._local[key]} if key in self._local else {}, entries)
+            entries = merge_entries(
+                {key: self._own_mode}, {key: self._local[key]} if key in self._local else {}, entries
+            )
         return entries
 
     def _apply(self, entries: Entries) -> None:
         self._local = entries
-        if self._is_command:  # It never moves tasks without a request.
-            entries = {**entries, f"flag.{self._process}.mode": PLAN}
+        if self._is_command:
+            entries = {**entries, f"flag.{self._process}.mode": self._own_mode}
         state = self._applied = with_entries(load_state(self._core.view), entries, self._process)
         if changes := state_changes(self._core.view, lambda _: state):
             self._core.store.commit(changes)

@@ -143,4 +143,4 @@ def test_map_of_a_large_cluster(browser, tmp_path):
 
 def test_example_is_the_story():
     """The scenario that the page tells is the one of the examples."""
-    assert Path("examples/scenarios/rejoin.yml").resolve() == STORY
+    assert Path("examples/scenarios/rejoin.yml").read_text() == STORY.read_text()
