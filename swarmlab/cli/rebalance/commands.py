@@ -236,8 +236,9 @@ async def pause(options: argparse.Namespace) -> None:
     ending = with_kube_flag(f"'swarmlab rebalance resume{flag}' ends the pause", options.kube)
     async with connect(options) as client:
         await (client.rebalance_pause(reason) if holder is None else _as_holder(client.hold_pause(holder, reason)))
-        _warn_if_not_shared(await client.rebalance_status())
-        if options.wait and (halted := (await _wait_until_idle(client, options, ending)).halted):
+        found = await (_wait_until_idle(client, options, ending) if options.wait else client.rebalance_status())
+        _warn_if_not_shared(found)
+        if options.wait and (halted := found.halted):
             effect = ", and 'resume' ends that, too" if holder is None else ""
             print_line(f"Warning: the rebalancer is also halted{effect}: {halted}", error=True)
     print_line(f"Rebalancer paused; {ending}.")
