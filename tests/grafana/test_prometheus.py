@@ -126,8 +126,9 @@ def test_every_panel_and_alert_has_data(fleet: ScrapedFleet) -> None:
     for name in sorted(BOARDS.keys() - {"kubernetes", "queues"}):  # Those need Kubernetes, and a stored run.
         eventually(partial(has_data, name))
     assert OpenBoard(server, "rebalancing", fleet.since).annotations("Moves")
-    check_rules_and_series(server)
-    [leader] = server.ask("query", query="swarmlab_raft_leader == 1")["result"]
+    # A scrape that times out on a busy machine hides the series of its target until the next one.
+    eventually(partial(check_rules_and_series, server))
+    [leader] = server.ask("query", query="last_over_time(swarmlab_raft_leader[1m]) == 1")["result"]
     swarmlab("node", "stop", leader["metric"]["instance"], socket=fleet.control)
     server.wait_for(f'swarmlab_raft_leader{{instance!="{leader["metric"]["instance"]}"}} == 1')
 
