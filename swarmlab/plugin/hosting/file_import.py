@@ -294,7 +294,7 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
 
 
 def forget_shared_modules() -> None:
-    """Let later loads execute all their modules anew."""
+    """Let later loads execute all their modules again."""
     global _shared
     _shared = {}
 
