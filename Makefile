@@ -79,7 +79,7 @@ fleet: $(STAMP)
 month: $(STAMP)
 	.ci/test --slow -s tests/fleet/month.py
 
-# An upgrade, the procedures of docs/own-cluster/several-machines.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
+# An upgrade, the procedures of docs/operations/multi-host.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
 operations: $(STAMP)
 	$(BIN)/python -m pytest -s tests/fleet/mixed_managers.py tests/fleet/operations.py $(ONLY)
 

@@ -1,5 +1,5 @@
 # Rebalances the swarm that it runs on: docker stack deploy -c examples/attach.yml swarmlab
-# The image is that of examples/Dockerfile. docs/your-cluster/docker-swarm.md explains what moves.
+# The image is that of examples/Dockerfile. docs/guides/docker-swarm.md explains what moves.
 version: "3.8"
 
 services:

@@ -47,7 +47,7 @@ def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: 
 def test_tables_name_what_is_shipped() -> None:
     """The table of strategies is that of the host, and the table of hooks that of the hook specifications."""
     strategies = re.findall(
-        r"^\| `([a-z-]+)` \|", (ROOT / "docs/laboratory/shipped-strategies.md").read_text(), re.MULTILINE
+        r"^\| `([a-z-]+)` \|", (ROOT / "docs/reference/built-in-strategies.md").read_text(), re.MULTILINE
     )
     assert sorted(strategies) == sorted(info.name for info in Host.load("spread").strategies())
     hooks = dict(

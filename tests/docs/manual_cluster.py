@@ -1,4 +1,4 @@
-"""Machines with Docker Engines for the pages of docs/own-cluster, and the checks of what runs on them."""
+"""Machines with Docker Engines for the pages of docs/operations, and the checks of what runs on them."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Types the sections of docs/own-cluster on machines, and finds the commands that a file of tests types."""
+"""Types the sections of docs/operations on machines, and finds the commands that a file of tests types."""
 
 import ast
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from typing import Self
 from docs.manual import ON_HOSTS, ROOT, DocCommand, DocFile, read_page
 from fleet.manual_machine import ManualMachine
 
-FOLDER = ROOT / "docs/own-cluster"
+FOLDER = ROOT / "docs/operations"
 #: The only text that is replaced in a command.
 EXAMPLE_TOKEN = "SWMTKN-1-..."
 
@@ -24,7 +24,7 @@ class ManualSection:
     A context: on exit, each command must have been typed, for the first time in the order of the page.
 
     Args:
-        page: Name of a file in docs/own-cluster.
+        page: Name of a file in docs/operations.
         heading: Text of a heading of any level. The section ends at the next heading.
     """
 

@@ -1,10 +1,10 @@
 """The manual is true: its commands work, its links lead somewhere, and its generated pages are those of the code."""
 
 import re
-import runpy
 import shlex
 import stat
 import subprocess
+import sys
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -99,7 +99,7 @@ def test_archives_of_a_state_directory_are_for_their_owner_alone(tmp_path: Path)
 
 def test_the_generated_pages_are_those_of_the_code() -> None:
     """`python docs/write_pages.py` writes them."""
-    assert runpy.run_path(str(ROOT / "docs/write_pages.py"))["main"](["--check"]) == 0
+    subprocess.run([sys.executable, ROOT / "docs/write_pages.py", "--check"], check=True)
 
 
 def test_links_lead_to_a_page_and_its_heading() -> None:

@@ -1,4 +1,4 @@
-"""The commands of docs/own-cluster that need root or other machines, typed on hosts with real Docker Engines.
+"""The commands of docs/operations that need root or other machines, typed on hosts with real Docker Engines.
 
 The hosts have the names and addresses of the pages, and the nodes have the flags of the page's unit file.
 """
@@ -79,20 +79,20 @@ def test_each_marked_command_is_typed_or_listed() -> None:
     assert [start for start in LEFT_OUT if not any(command.text.startswith(start) for _, command in marked)] == []
 
 
-# several-machines.md
+# multi-host.md
 
 
 @on_hosts
 async def test_install_join_and_remove_a_node() -> None:
     async with manual_machines("m1", "w1", "w2") as (m1, w1, w2):
-        with ManualSection("several-machines.md", "Install") as section:
+        with ManualSection("multi-host.md", "Install") as section:
             section.save_files(m1)
             await section.type_all(m1)
         await m1.type("/opt/swarmlab/bin/pip --version")
         assert await m1.is_at(api.DaemonState.INACTIVE), "`systemctl` returns only when the node answers"
         await asyncio.gather(w1.install(), w2.install())
 
-        with ManualSection("several-machines.md", "Create and join") as section:
+        with ManualSection("multi-host.md", "Create and join") as section:
             printed = await section.type(m1, "swarmlab swarm init")
             token = find_token(printed)
             assert find_join_command(printed) == section.find("swarmlab swarm join").text.replace(EXAMPLE_TOKEN, token)
@@ -105,7 +105,7 @@ async def test_install_join_and_remove_a_node() -> None:
         await until_web_answers(w2, [m1, w1, w2])
 
         await w1.type("systemctl restart swarmlab")
-        with ManualSection("several-machines.md", "Remove a node") as section:
+        with ManualSection("multi-host.md", "Remove a node") as section:
             await section.type(w2, "swarmlab swarm leave")
             await section.type(m1, "swarmlab node rm")
         assert await w2.is_at(api.DaemonState.INACTIVE)
@@ -133,7 +133,7 @@ async def test_dockercoins_behind_ufw(tmp_path: Path) -> None:
         m1, w1, w2 = machines
         for machine in machines:
             await enable_ufw(machine, package)
-            with ManualSection("several-machines.md", "Open the firewall") as section:
+            with ManualSection("multi-host.md", "Open the firewall") as section:
                 await section.type_all(machine)
             await machine.type(f"PYTHON={sys.executable} sh {coins}/build.sh")
         await create_cluster([m1], [w1, w2])
@@ -164,7 +164,7 @@ async def test_replace_a_manager_and_change_an_address() -> None:
         await deploy_web(m1, replicas=3)
         kept = await list_containers(m2)
 
-        with ManualSection("several-machines.md", "Replace a manager") as section:
+        with ManualSection("multi-host.md", "Replace a manager") as section:
             await section.type(m1, "swarmlab node demote")
             assert (await list_nodes(m1))["m3"].manager_status is None
             await section.type(m1, "swarmlab node rm")
@@ -179,7 +179,7 @@ async def test_replace_a_manager_and_change_an_address() -> None:
         node_id = (await list_nodes(m1))["m2"].id
         m2.host.set_address(OWN_ADDRESS)
         await m2.type(f"sed -i 's|^ExecStart=.*|ExecStart={moved_exec_start()}|' {UNIT_FILE}")
-        with ManualSection("several-machines.md", "Change an address") as section:
+        with ManualSection("multi-host.md", "Change an address") as section:
             await section.type_all(m2)
         await until_nodes([m1, m2, m4], [])
         assert (await list_nodes(m2))["m2"].id == node_id
@@ -195,7 +195,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
         await m1.type("swarmlab node update --label-add rack=left m2")
         node_id = (await list_nodes(m1))["m2"].id
 
-        with ManualSection("several-machines.md", "Back up") as section:
+        with ManualSection("multi-host.md", "Back up") as section:
             await section.type_all(m2)
         assert (m2.home / ARCHIVE).stat().st_mode & 0o777 == 0o600
         await until_nodes([m1, m2, m3], [w1])
@@ -207,7 +207,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
             restored = (await list_nodes(m2))["m2"]
             assert (restored.id, dict(restored.spec.annotations.labels)) == (node_id, {"rack": "left"})
 
-        with ManualSection("several-machines.md", "Restore one manager") as section:
+        with ManualSection("multi-host.md", "Restore one manager") as section:
             since_backup = await list_containers(m2)
             await m2.type("rm -r /var/lib/swarmlab/certificates /var/lib/swarmlab/node.json")
             await section.type_all(m2)
@@ -230,7 +230,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
         m3.lose()
         await m1.type("echo blue | swarmlab secret create last -")
         m1.lose()
-        with ManualSection("several-machines.md", "Recover a lost quorum") as section:
+        with ManualSection("multi-host.md", "Recover a lost quorum") as section:
             await section.type(m2, "swarmlab swarm init")
             await section.type(m2, "swarmlab node rm")
         await m2.type("swarmlab node rm --force m1")
@@ -254,7 +254,7 @@ async def test_restore_all_managers() -> None:
         await m3.type("swarmlab swarm update --autolock")
         key = await m3.type("swarmlab swarm unlock-key -q")
         await m1.type("echo blue | swarmlab secret create before -")
-        with ManualSection("several-machines.md", "Back up") as section:
+        with ManualSection("multi-host.md", "Back up") as section:
             await section.type_all(m1)
         assert await m1.is_at(api.DaemonState.LOCKED)
         await m1.type("swarmlab swarm unlock", key)
@@ -267,7 +267,7 @@ async def test_restore_all_managers() -> None:
         # A real replacement takes longer than the worker caches the hardware address of 10.0.0.9.
         await w1.type("ip neighbour flush all")
         shutil.move(m1.home / ARCHIVE, new.home)
-        with ManualSection("several-machines.md", "Restore all managers") as section:
+        with ManualSection("multi-host.md", "Restore all managers") as section:
             await section.type_all(new, text=key)
         await new.type("swarmlab node rm --force m3")
         await until_nodes([new], [w1])
@@ -279,7 +279,7 @@ async def test_restore_all_managers() -> None:
         assert kept <= await list_containers(w1)
 
 
-# docker-clients.md
+# docker-compatibility.md
 
 
 async def exit_code(machine: ManualMachine, line: str) -> int:
@@ -295,7 +295,7 @@ async def test_docker_uses_a_local_cluster() -> None:
     async with manual_machines("laptop") as (laptop,):
         await laptop.install(service=False)
         laptop.host.import_busybox("alpine")
-        with ManualSection("docker-clients.md", "Use `docker` and other Docker clients") as section:
+        with ManualSection("docker-compatibility.md", "Use `docker` and other Docker clients") as section:
             section.type_in_second_terminal(laptop, "swarmlab --workers")
 
             async def count_ready() -> int:
@@ -323,7 +323,7 @@ async def test_docker_on_another_machine_needs_a_certificate() -> None:
         certificates.mkdir(exist_ok=True)
         for name in ("ca.pem", "cert.pem", "key.pem"):
             shutil.copy(m1.home / name, certificates)
-        with ManualSection("docker-clients.md", "Clients on other machines") as section:
+        with ManualSection("docker-compatibility.md", "Clients on other machines") as section:
             section.type_in_second_terminal(m1, "swarmlab daemon")
             await until_equal(partial(m1.is_at, api.DaemonState.INACTIVE), True)
             await m1.type("swarmlab swarm init")
@@ -343,14 +343,14 @@ async def test_docker_on_another_machine_needs_a_certificate() -> None:
             await section.type(laptop, "docker --tlsverify")
 
 
-# docker-engines-as-nodes.md
+# docker-compatibility.md
 
 
 @on_hosts
 async def test_an_engine_joins_swarmlab() -> None:
     async with manual_machines("m1", "engine") as (m1, engine):
         await create_cluster([m1], [])
-        with ManualSection("docker-engines-as-nodes.md", "A Docker Engine as a worker of swarmlab") as section:
+        with ManualSection("docker-compatibility.md", "A Docker Engine as a worker of swarmlab") as section:
             token = find_token(await section.type(m1, "swarmlab swarm join-token"))
             await section.type(engine, "docker swarm join", token=token)
             await until_nodes([m1], [engine])
@@ -367,7 +367,7 @@ async def test_swarmlab_joins_docker() -> None:
     async with manual_machines("docker", "w1") as (docker, w1):
         await w1.install(service=False)
         await docker.type("docker swarm init")
-        with ManualSection("docker-engines-as-nodes.md", "swarmlab as a worker of Docker") as section:
+        with ManualSection("docker-compatibility.md", "swarmlab as a worker of Docker") as section:
             token = find_token(await section.type(docker, "docker swarm join-token"))
             await section.type(w1, "swarmlab swarm join", token=token)
             states = partial(output_lines, docker, "docker node ls --format '{{.Hostname}} {{.Status}}'")
@@ -380,25 +380,25 @@ async def test_swarmlab_joins_docker() -> None:
         assert w1.host.docker("info", "--format", "{{.Swarm.LocalNodeState}}") == "inactive"
 
 
-# networks.md
+# networking.md
 
 
 @on_hosts
 async def test_networks() -> None:
     async with manual_machines("m1", "w1", "w2") as (m1, w1, w2):
         await create_cluster([m1], [w1, w2])
-        with ManualSection("networks.md", "Networks") as section:
+        with ManualSection("networking.md", "Networks") as section:
             *_, hostname, findings = await section.type_all(m1)
         containers = [await list_containers(machine) for machine in (m1, w1, w2)]
         assert hostname.strip() in {container[:12] for each in containers for container in each}
         assert [len(each) for each in containers] == [1, 1, 1]
         assert "1 overlay on 3 machines; no probe fails" in findings
-        with ManualSection("networks.md", "Encryption") as section:
+        with ManualSection("networking.md", "Encryption") as section:
             await section.type_all(m1)
         await until_containers([m1, w1, w2], 3, "vault")
 
 
-# containers-and-processes.md
+# executors.md
 
 
 @on_hosts

@@ -1,4 +1,4 @@
-"""The two policies of docs/laboratory/real-usage.md move what the page says."""
+"""The two policies of docs/guides/utilization.md move what the page says."""
 
 import pytest
 from docs.manual import ROOT, DocFile, read_page
@@ -43,7 +43,7 @@ def test_thresholds_moves_tasks_until_no_node_is_hot(count_moves, cores, spare_c
 
 
 def test_a_short_burst_moves_a_task_only_without_the_median(count_moves, tmp_path):
-    steps = read_page(ROOT / "docs/laboratory/real-usage.md")
+    steps = read_page(ROOT / "docs/guides/utilization.md")
     [shown] = [step for step in steps if isinstance(step, DocFile) and step.name == "relieve.py"]
     (tmp_path / shown.name).write_text(shown.text)
     assert count_moves(tmp_path / shown.name, BURST) == 1

@@ -1,4 +1,4 @@
-"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which commands are typed."""
+"""A machine that is set up as docs/operations/multi-host.md says, and on which commands are typed."""
 
 import asyncio
 import re
@@ -16,7 +16,7 @@ from waiting import PATIENCE_SECONDS
 
 from fleet.inspected_node import InspectedNode
 
-MANUAL = ROOT / "docs/own-cluster/several-machines.md"
+MANUAL = ROOT / "docs/operations/multi-host.md"
 #: The network of the manual's examples. The first host has the address 10.0.0.1.
 NETWORK = "10.0.0"
 #: Router and name server of the hosts. It refuses every request at once.

@@ -1,4 +1,4 @@
-"""A cluster on five machines, the procedures of docs/own-cluster/several-machines.md, and the checks after each."""
+"""A cluster on five machines, the procedures of docs/operations/multi-host.md, and the checks after each."""
 
 import asyncio
 import contextlib

@@ -1,6 +1,6 @@
 """What operators do to managers over the years, on real node processes. `make operations` runs it; it needs root.
 
-First each procedure of docs/own-cluster/several-machines.md is typed once. Then random operations follow for
+First each procedure of docs/operations/multi-host.md is typed once. Then random operations follow for
 OPERATIONS_MINUTES. The seed determines the operations and their machines, but not who leads or how fast a process is.
 """
 

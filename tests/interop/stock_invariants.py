@@ -30,7 +30,7 @@ class Excuse(Enum):
     def __init__(self, what: str, *sources: str) -> None:
         self.what, self.sources = what, sources
 
-    # Within the contract. The sources are its words in docs/your-cluster/docker-swarm.md.
+    # Within the contract. The sources are its words in docs/guides/docker-swarm.md.
     ROLLBACK = "a rollback stops the moving replica early", _CHANGE, "One more replica stops"
     TWO_MISSING = "an update and a move stop one replica each", _CHANGE, "One more replica stops"
     PAUSED_REMAINS = "the spec for rollbacks stays temporary in a paused deployment", _CHANGE, "its rollback is lost"

@@ -1,4 +1,4 @@
-"""The samples of docs/laboratory/write-a-strategy.md work as described."""
+"""The samples of docs/guides/plugins.md work as described."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
-TEXT = (Path(__file__).parents[2] / "docs/laboratory/write-a-strategy.md").read_text()
+TEXT = (Path(__file__).parents[2] / "docs/guides/plugins.md").read_text()
 FIRST, STRATEGY, FILTER, SCORER, APART, BEST_MOVE, OLD_TASKS, _GAP, _NEAREST, _TEST, COLUMNS, LIMIT, PLANNER = (
     re.findall(r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL)
 )

@@ -2,7 +2,7 @@
 
 The real scheduler places or moves the tasks of generated clusters and of public instances. This script checks and
 scores the placements itself. The searches count steps, so the figures do not depend on the speed of the machine.
-docs/reference/performance.md has the results, and says where to get the public instances.
+docs/reference/benchmarks.md has the results, and says where to get the public instances.
 """
 
 import argparse
@@ -43,7 +43,7 @@ VECTORPACK = {
     ("Triplet", 60): "F",
     ("Triplet", 120): "F",
 }
-#: The goal of docs/laboratory/write-a-goal.md.
+#: The goal of docs/guides/cost-functions.md.
 TRAFFIC_GOAL = """
 from swarmlab.plugin import hookimpl
 
@@ -82,7 +82,7 @@ def find_file(pattern: str) -> Path:
     """Return a file of the public data, or end the script."""
     folder = Path(os.environ.get("SWARMLAB_DATA") or "data")
     if not (found := sorted(folder.glob(pattern))):
-        sys.exit(f"NOT MEASURED: {folder / pattern} is missing; see SWARMLAB_DATA in docs/reference/performance.md")
+        sys.exit(f"NOT MEASURED: {folder / pattern} is missing; see SWARMLAB_DATA in docs/reference/benchmarks.md")
     return found[0]
 
 

@@ -31,7 +31,7 @@ def system(request, monkeypatch):
         monkeypatch.setenv("DOCKER_HOST", f"unix://{folder}/no-engine")
         if request.param == "macos":
             monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
-        for step in (*read_page(README), *read_page(ROOT / "docs/laboratory/write-a-strategy.md")):
+        for step in (*read_page(README), *read_page(ROOT / "docs/guides/plugins.md")):
             if isinstance(step, DocFile):
                 Path(step.name).write_text(step.text)
         yield request.param

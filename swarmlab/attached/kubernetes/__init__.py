@@ -5,7 +5,7 @@ Takes: the nodes and pods of the API server, as lists and watches.
 Gives: what a manager of swarmlab serves on its control socket; hints, bindings and evictions.
 Never: touches a pod without the scheduling gate or its scheduler name, or writes a Deployment.
 
-Each write has a row in docs/reference/kubernetes-writes.md: who else acts on it, what is left
+Each write has a row in docs/internals/kubernetes-rules.md: who else acts on it, what is left
 if the process dies, and who takes it back. The requests are built in `messages`, `placing_writes`, `hint_reclaimer`
 and `released_pods`.
 """

@@ -1,6 +1,6 @@
 """Effects and events between the mover and the connection to a stock Docker Swarm.
 
-`docs/reference/docker-moves.md` has the table of all writes: who else acts on each, and what a kill leaves behind.
+`docs/internals/docker-moves.md` has the table of all writes: who else acts on each, and what a kill leaves behind.
 """
 
 from collections.abc import Mapping

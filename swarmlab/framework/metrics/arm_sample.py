@@ -37,7 +37,7 @@ def live_arm_labels(strategy: str, role: Literal["live", "shadow"], cluster: api
 class ArmSample(api.Value, frozen=True, kw_only=True):
     """Placement of a cluster at one instant."""
 
-    #: {metric: value}, with the names of docs/reference/placement-metrics.md, and "nodes_empty".
+    #: {metric: value}, with the names of docs/reference/metrics.md, and "nodes_empty".
     measures: Mapping[str, float]
     #: {name of a node: its tasks}, without the nodes that have no task and can get none.
     nodes: Mapping[str, int]

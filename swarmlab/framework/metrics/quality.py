@@ -1,6 +1,6 @@
 """Measures of placement quality, computed from arrays with one element per node.
 
-docs/reference/placement-metrics.md lists each measure with its formula and source. N is the number of nodes, K the
+docs/reference/metrics.md lists each measure with its formula and source. N is the number of nodes, K the
 number of typical kinds of tasks. If there is nothing to measure, the result is that of a perfect placement.
 
 Arrays of nodes may have a further first axis for several samples. The result then has a value for each sample.

@@ -1,7 +1,7 @@
 """The commands that give a real cluster the behaviour that an arm had in the simulation.
 
 Where a default differs between the two, a command has the simulated value, or a sentence names what the cluster needs.
-docs/reference/comparison-methods.md lists these differences.
+docs/reference/statistics.md lists these differences.
 """
 
 import json

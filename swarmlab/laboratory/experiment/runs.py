@@ -255,7 +255,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     """Result of a run."""
 
     run: Run
-    #: {metric: value}, with the names of docs/reference/placement-metrics.md. Only the `ADVISORY` ones depend on the
+    #: {metric: value}, with the names of docs/reference/metrics.md. Only the `ADVISORY` ones depend on the
     #: machine.
     metrics: Mapping[str, float]
     #: SHA-256 of the decision log.

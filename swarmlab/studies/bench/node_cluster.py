@@ -1,4 +1,4 @@
-"""A cluster of node processes on hosts, set up as docs/own-cluster/several-machines.md says."""
+"""A cluster of node processes on hosts, set up as docs/operations/multi-host.md says."""
 
 import asyncio
 from collections.abc import Callable, Sequence

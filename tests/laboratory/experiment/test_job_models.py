@@ -136,7 +136,7 @@ def test_gangs_in_one_rack_win(table):
 
 def test_a_queue_that_waits_for_the_night_lowers_the_bill_and_is_late(table):
     """Both files are those of the manual, and run in the process of plugins."""
-    steps = [step for page in ("job-queues", "job-models") for step in read_page(ROOT / f"docs/laboratory/{page}.md")]
+    steps = [step for page in ("job-queues", "batch-jobs") for step in read_page(ROOT / f"docs/research/{page}.md")]
     files = {step.name: table(step.text, name=step.name) for step in steps if isinstance(step, DocFile)}
     setting = ("--workload", "poisson:rate=1/h,tasks=24,lifetime=10m | jobs", "--cluster", "1x32cpu/64GiB")
     flags = ("--plugin", "power", "--plugin", files["deadline.py"], "--candidate-queue", files["night.py"], *setting)

@@ -25,7 +25,7 @@ def fcfs(table):
     """Return the strategy of the manual that lets no job pass."""
     [file] = [
         step
-        for step in read_page(ROOT / "docs/laboratory/batch-jobs.md")
+        for step in read_page(ROOT / "docs/research/batch-jobs.md")
         if isinstance(step, DocFile) and step.name == "fcfs.py"
     ]
     return table(file.text, name=file.name)
@@ -170,7 +170,7 @@ def test_affinity_between_tasks_of_jobs_is_noted(table):
 
 def test_jobs_are_written_and_read_again(table, tmp_path):
     """The rows are those of the manual."""
-    page = ROOT / "docs/laboratory/batch-jobs.md"
+    page = ROOT / "docs/research/batch-jobs.md"
     file = next(step for step in read_page(page) if isinstance(step, DocFile))
     words = ["sim", "run", "--cluster", "4x1cpu/1GiB", "--output", str(tmp_path / "out"), "--workload"]
     assert run_command([*words, table(file.text)]).code == 0

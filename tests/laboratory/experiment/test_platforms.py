@@ -19,7 +19,7 @@ from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import MachineEvent
 from swarmlab.laboratory.traces.sources import open_trace
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/reference/comparison-methods.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/statistics.md"
 MOUNT = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
 UNEQUAL = "services:\n" + "".join(
     f"  s{number}: {{image: app, deploy: {{resources: {{reservations: {{memory: {size}M}}}}}}}}\n"

@@ -1,4 +1,4 @@
-"""Generators, steps, machine shapes, our own file formats, and the texts of docs/laboratory/workloads.md."""
+"""Generators, steps, machine shapes, our own file formats, and the texts of docs/guides/workloads.md."""
 
 import hashlib
 import re
@@ -277,7 +277,7 @@ def test_written_trace_is_read_unchanged(name: str, tmp_path: Path) -> None:
 
 
 def test_page_has_all_names_and_its_command_lists_all_settings() -> None:
-    page = (Path(__file__).parents[3] / "docs/laboratory/workloads.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guides/workloads.md").read_text()
     listing = " ".join(run_command(["trace", "generate"]).out.split())
     for owner, known in (*GENERATORS.items(), *STEPS.items()):
         assert f"`{owner}`" in page
@@ -288,7 +288,7 @@ def test_page_has_all_names_and_its_command_lists_all_settings() -> None:
 
 
 def test_examples_of_the_page_are_valid(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs/laboratory/workloads.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guides/workloads.md").read_text()
     blocks = re.findall(r"(?:^    .*\n)+", page, re.MULTILINE)
     saved = next(block for block in blocks if '"swarmlab-trace"' in block)
     sheet = next(block for block in blocks if "arrival," in block)

@@ -119,7 +119,7 @@ def test_wrong_costs_name_the_plugin_and_a_live_cluster_goes_on(result, message)
 def test_each_example_is_short_and_on_the_page(goal):
     text = (ROOT / f"examples/goals/{goal}.py").read_text()
     assert len(text.splitlines()) <= 10
-    assert text in (ROOT / "docs/laboratory/write-a-goal.md").read_text()
+    assert text in (ROOT / "docs/guides/cost-functions.md").read_text()
 
 
 def test_a_run_measures_the_goal_and_counts_its_proofs():

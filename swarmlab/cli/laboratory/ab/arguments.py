@@ -105,7 +105,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.many(
         "--metric",
         "NAME",
-        "metric for the verdict; may be repeated (default: see docs/laboratory/compare-strategies.md)",
+        "metric for the verdict; may be repeated (default: see docs/guides/ab-testing.md)",
     )
     parser.many(
         "--gate",

@@ -1,0 +1,1 @@
+"""Functions that return the generated parts of the manual."""
