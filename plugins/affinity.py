@@ -2,7 +2,7 @@
 
 Each label `swarmlab.affinity.NAME` holds one term: "service!=db domain=rack", "node.labels.dc==1 else
 node.labels.dc==2". A term to keep apart applies to both services, whichever is placed later.
-docs/guides/affinity.md explains the terms.
+'swarmlab help affinity' explains the terms.
 """
 
 from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Terms, hookimpl, parse_term

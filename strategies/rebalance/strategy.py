@@ -57,7 +57,7 @@ class Rebalance(Spread):
 
     A node that accepts no new tasks (paused, drained, down) keeps its tasks, except for 1. The newest tasks of a
     crowded node move, because they lose least. The plan says where tasks end; the rebalancer finds the order of the
-    moves. docs/reference/built-in-strategies.md has the formula.
+    moves. 'swarmlab help built-in-strategies' has the formula.
 
     Args:
         price: Weight of restarting all tasks, >= 0.

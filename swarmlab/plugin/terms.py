@@ -5,7 +5,7 @@
     subject = "service" | "service.labels.KEY" | "node.labels.KEY" | another key of constraints
     option  = "domain=" KEY | "max=" N | "weight=" N | ( "symmetric=" | "decides=" ) ( "yes" | "no" )
 
-Blanks separate the words; a value with blanks needs double quotes. docs/guides/affinity.md explains the meaning.
+Blanks separate the words; a value with blanks needs double quotes. 'swarmlab help affinity' explains the meaning.
 """
 
 import math

@@ -75,7 +75,7 @@ _REPEATED = (
         type=SettingType.AFFINITY,
         flag="--affinity",
         placeholder="TERM",
-        help="affinity term, such as 'service!=db domain=rack'; see docs/guides/affinity.md",
+        help="affinity term, such as 'service!=db domain=rack'; see 'swarmlab help affinity'",
         removed="TERM|NAME",
         key="x-swarmlab-affinity",
     ),

@@ -272,7 +272,7 @@ def parse_measures(words: Iterable[str], *, has_own: bool = False) -> tuple[Meas
             continue
         if not sign and known is None and name not in NEUTRAL:
             near = get_close_matches(name, [*_METRICS, *NEUTRAL], n=3)
-            hint = api.did_you_mean(near) or "; docs/reference/metrics.md lists all."
+            hint = api.did_you_mean(near) or "; 'swarmlab help metrics' lists all."
             raise api.InvalidSpec(f"there is no metric {name!r}{hint} For one of a plugin, write {wanted}")
         if not sign and known is None:
             raise api.InvalidSpec(f"metric {name!r} has no known better direction, wanted: {wanted}")

@@ -35,7 +35,7 @@ from swarmlab.sim.scenarios.scenario import (
 
 _STACK_HINT = (
     "; this looks like a stack file, which --workload takes. Wanted a scenario, with `description`, `nodes`, `until` "
-    "and services such as `web: {replicas: 4, cpus: 0.5}`; see docs/reference/scenario-files.md"
+    "and services such as `web: {replicas: 4, cpus: 0.5}`; see 'swarmlab help scenario-files'"
 )
 
 #: Place in the file, and a function that raises `InvalidSpec` if its value is invalid.

@@ -105,7 +105,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.many(
         "--metric",
         "NAME",
-        "metric for the verdict; may be repeated (default: see docs/guides/ab-testing.md)",
+        "metric for the verdict; may be repeated (default: see 'swarmlab help ab-testing')",
     )
     parser.many(
         "--gate",

@@ -52,7 +52,7 @@ def add_task(parser: Parser) -> None:
         "--baseline-queue", "NAME|FILE", "queue of the baseline (default: easy if a queue is evaluated, else the same)"
     )
     add_preemption_cost(parser)
-    parser.many("--metric", "NAME", "metric to judge; may be repeated (default: see docs/research/tuning.md)")
+    parser.many("--metric", "NAME", "metric to judge; may be repeated (default: see 'swarmlab help tuning')")
     parser.value("--seeds", "N", "number of runs, each with another seed (default 4)", whole_number(1, 100_000))
     parser.value("--decision-timeout", "DURATION", "maximum time of one decision (default 10s)", span)
     parser.value("--run-timeout", "DURATION", "maximum time of all decisions of a run (default 1m)", span)

@@ -103,7 +103,7 @@ def _subject(parser: Parser) -> None:
         "parameter of the strategy, PLUGIN.KEY=VALUE, or for a run rebalancer.KEY=VALUE; may be repeated",
     )
     parser.value("--scenario", "FILE", "scenario with your own cluster")
-    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/guides/workloads.md")
+    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see 'swarmlab help workloads'")
     parser.value(
         "--cluster", "NODES", "with --workload: machines, such as 10x16cpu/64GiB (default: those of the trace)"
     )

@@ -22,14 +22,14 @@ from swarmlab.formats.notation.numbers import count, positive, span
 
 def run_arguments(parser: Parser) -> None:
     """--scenario plays scripted events on a small cluster and simulates every message. --workload runs a recorded
-    or synthetic trace on a cluster of any size, and shows the metrics of docs/reference/metrics.md.
+    or synthetic trace on a cluster of any size, and shows the metrics of 'swarmlab help metrics'.
 
       swarmlab sim run --scenario rejoin.yml --strategy rebalance
       swarmlab sim run --cluster 100x16cpu/64GiB --workload poisson:rate=1/s --strategy binpack --output out
     """
     parser.own_exits = {Exit.ERROR: "failure, or the scenario did not end as it expects"}
     parser.value("--scenario", "FILE", "scenario to play")
-    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/guides/workloads.md")
+    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see 'swarmlab help workloads'")
     parser.value("--cluster", "NODES", "machines, such as 100x16cpu/64GiB (default: the machines of the trace)")
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default: that of the scenario, else spread)")
     parser.value(
@@ -102,7 +102,7 @@ def place_arguments(parser: Parser) -> None:
     add_results(parser)
     add_kube(parser, "instead of a WORKLOAD, read")
     parser.argument(
-        "workload", "WORKLOAD", "scenario, inventory, trace or generator: see docs/guides/workloads.md", "?"
+        "workload", "WORKLOAD", "scenario, inventory, trace or generator: see 'swarmlab help workloads'", "?"
     )
     parser.checks.append(_has_one_workload)
 

@@ -7,7 +7,7 @@ from swarmlab.formats.notation.numbers import count
 _WORKLOAD = (
     "WORKLOAD is a file or folder, FORMAT:PATH, or a generator such as poisson:rate=5/s,lifetime=10m. ' + ' joins\n"
     "several workloads; transforms follow after '|': 'azure:DIR | slice:0h-24h | thin:0.5'. 'swarmlab trace import'\n"
-    "lists the formats, 'swarmlab trace generate' the generators and transforms. See also docs/guides/workloads.md."
+    "lists the formats, 'swarmlab trace generate' the generators and transforms. See also 'swarmlab help workloads'."
 )
 
 
