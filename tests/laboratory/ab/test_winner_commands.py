@@ -170,7 +170,7 @@ log_format log_level words line"""
 
 
 def test_the_manual_lists_each_default_that_differs():
-    section = PAGE.read_text().partition("## A simulation and a cluster")[2].partition("\n## ")[0]
+    section = PAGE.read_text().partition("## How simulations differ from clusters")[2].partition("\n## ")[0]
     rows = {row[0]: row[1:] for line in section.splitlines() if (row := line.strip("| ").split(" | "))}
     for option in vars(parse("swarmlab attach")).keys() - set(AS_SIMULATED.split()):
         assert f"`--{option.replace('_', '-')}`" in section
@@ -180,8 +180,8 @@ def test_the_manual_lists_each_default_that_differs():
     swarm, kubernetes = SwarmConfig(socket=Path()), KubernetesConfig(socket=Path())
     assert (swarm.auto, kubernetes.auto, kubernetes.default_spread) == (False, False, True)
     assert rows["moves after an update"][2].endswith(api.format_duration(swarm.rollback_time))
-    assert rows["longest call of your code"][0] == api.format_duration(OWN_FILES.decision)
-    assert rows["longest call of your code"][3].endswith(api.format_duration(kubernetes.deadline))
+    assert rows["plugin call timeout"][0] == api.format_duration(OWN_FILES.decision)
+    assert rows["plugin call timeout"][3].endswith(api.format_duration(kubernetes.deadline))
 
 
 def run_ab(*words):

@@ -212,7 +212,7 @@ def test_the_manual_has_the_profiles():
     rows = {row[0]: row[1:] for line in PAGE.read_text().splitlines() if (row := line.strip("| ").split(" | "))}
     assert rows["`--platform`"] == [f"`{name}`" for name in PROFILES]
     assert rows["default baseline"] == [f"`{one.baseline}`" for one in PROFILES.values()]
-    assert rows["a failed node is noticed after"] == [api.format_duration(one.lost_after) for one in PROFILES.values()]
+    assert rows["failure detection time"] == [api.format_duration(one.lost_after) for one in PROFILES.values()]
 
 
 @pytest.mark.parametrize(("has_moves", "platform"), [(True, "docker"), (False, "swarmlab")])
