@@ -30,7 +30,7 @@ import msgspec
 from msgspec.structs import replace
 from pyroute2 import AsyncIPRoute
 
-from swarmlab.edges.loop_driver import freeze_gc
+from swarmlab.edges.loop_driver import cancel_and_wait, freeze_gc
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.message_stream import MessageStream
 from swarmlab.own_cluster.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
@@ -103,7 +103,7 @@ class OverlayProgram:
         """Return when the process must end."""
         self._has_timeouts = await has_timeouts()
         self._add_node(await MessageStream.open(first))
-        self._group.create_task(self._probe())
+        probing = self._group.create_task(self._probe())
         self._group.create_task(self._end_flows())
         with watch_kernel(self._changed.set, self._on_table_deleted):
             while True:
@@ -112,8 +112,7 @@ class OverlayProgram:
                 if self._is_replaced() or (self._state is None and not self._nodes):
                     return
                 if not self._nodes and (self._has_left or not self._has_bridge()):
-                    await self._kernel.apply(NOTHING)
-                    socket_path(self._site).unlink(missing_ok=True)
+                    await self._remove_all(probing)
                     return
                 await self._apply()
 
@@ -197,6 +196,14 @@ class OverlayProgram:
         """Compare at once: a firewall that reloads its rules may have deleted those of the isolation."""
         self._next_check = 0.0
         self._changed.set()
+
+    async def _remove_all(self, probing: asyncio.Task[None]) -> None:
+        if errors := await self._kernel.apply(NOTHING):
+            _log.warning("overlay_not_removed errors=%s", errors)
+        # The exit would delete the probes' TAP devices too, but possibly after the leaving node's connection has ended.
+        await cancel_and_wait(probing)
+        await self._name_prober.send_round(NOTHING)
+        socket_path(self._site).unlink(missing_ok=True)
 
     def _has_bridge(self) -> bool:
         return any(name.startswith(self._site.bridge_prefix) for name in list_devices())

@@ -242,7 +242,8 @@ class KernelSearch:
             run("ip", "link", "del", self.site.bridge(key))
         await cancel_and_wait(self.running)
         await self.process.leave()
-        assert machine_state() == before
+        after = machine_state()
+        assert after == before, f"before: {before}\nafter: {after}\n{self.log.read_text()}"
         print(f"{count} entries are as wanted")
 
 
