@@ -1,8 +1,10 @@
 """Strategy `rebalance`: places tasks where it would leave them, and restores the balance with the fewest moves."""
 
+import copy
 import math
 from collections.abc import Sequence
 from functools import partial
+from typing import Self
 
 from swarmlab.plugin import (
     SECOND,
@@ -114,6 +116,14 @@ class Rebalance(Spread):
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:
         return rank_nodes(self.order(group, view))
+
+    def with_live_usage(self) -> Self | None:
+        """Return a copy with `usage="on"` if the parameter is "auto", else None. Dry runs compare the two plans."""
+        if self._usage_sources != USAGE_SOURCES["auto"]:
+            return None
+        measuring = copy.copy(self)
+        measuring._usage_sources = USAGE_SOURCES["on"]
+        return measuring
 
     def _read_load(self, view: ClusterView) -> PlacingLoad:
         return PlacingLoad(view, self._rules.slack, by_usage=view.usage_source in self._usage_sources)

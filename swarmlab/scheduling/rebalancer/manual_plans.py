@@ -30,6 +30,7 @@ from swarmlab.scheduling.rebalancer.planner import QUICK_STRATEGY, join_names, p
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
 from swarmlab.scheduling.rebalancer.settings import AUTO, format_settings
+from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS
 from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
@@ -81,7 +82,8 @@ class ManualPlans(Struct, eq=False):
         while len(self.shown) > MAX_SHOWN_PLANS:
             self.shown.popitem(last=False)
         paused = () if scope.empty or scope.repair or scope.room_for else write_paused_note(view)
-        notes = (*plan.notes, *self._find_gains(view, now, plan), *paused, *_write_update_note(view, plan))
+        gains = (*self._find_gains(view, now, plan), *self._find_usage_gains(view, now, plan))
+        notes = (*plan.notes, *gains, *paused, *_write_update_note(view, plan))
         return to_api_plan(plan._replace(notes=notes))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
@@ -188,6 +190,24 @@ class ManualPlans(Struct, eq=False):
             if wider.after < plan.after:
                 moves = count_of(len(wider.moves), "move")
                 yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
+
+    def _find_usage_gains(self, view: Snapshot, now: api.Instant, plan: VettedPlan) -> Iterator[str]:
+        """Yield a note if `usage=auto` omits moves that it would make in a simulation with the same samples."""
+        host, scope = self.host, plan.scope
+        has_samples = host.hooks.usages or (host.usage_history and host.usage_history.source == "workers")
+        if plan.strategy != QUICK_STRATEGY or scope.repair or scope.room_for or not has_samples:
+            return
+        # A user's own strategy or plugin may have the same name.
+        measuring = getattr(self._find_proposers(plan.strategy)[0].source, "with_live_usage", lambda: None)()
+        if measuring is None or sum(map(is_live, view.tasks())) > MOST_TASKS:
+            return
+        context = self.rebalancer.term.vetting_context(Trigger("manual", scope.nodes), now)
+        moves = len(plan_moves(context, host, measuring, scope).moves)
+        if moves > len(plan.moves):
+            yield (
+                "usage=auto balances utilization only in simulations; started with "
+                f"'--strategy {plan.strategy} --set usage=on', swarmlab would plan {count_of(moves, 'move')} here"
+            )
 
     def _make_plan(self, view: Snapshot, now: api.Instant, name: str, scope: PlanScope) -> VettedPlan:
         context = self.rebalancer.term.vetting_context(
