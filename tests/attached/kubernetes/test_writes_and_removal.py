@@ -78,7 +78,7 @@ def test_after_the_removal_new_pods_start_and_nothing_is_left(kubernetes, tmp_pa
         kubernetes.wait_for_pods(12, namespace="default")
     environment = kubernetes.environment() | {"SWARMLAB_SOCKET": str(tmp_path / "none.sock")}
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
-    script = read_section("guides/kubernetes.md", "Remove swarmlab").split("```")[1].partition("\n")[2]
+    script = read_section("guides/kubernetes.md", "Uninstall swarmlab").split("```")[1].partition("\n")[2]
     done = subprocess.run(["sh", "-ec", script], cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"web +swarmlab.io/placement +default-scheduler\n", done.stdout)

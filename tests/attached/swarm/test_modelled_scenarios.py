@@ -36,7 +36,7 @@ def test_a_pause_that_does_not_wait_costs_replicas(monkeypatch: pytest.MonkeyPat
 @pytest.mark.parametrize("excuse", Excuse, ids=lambda each: each.name)
 def test_an_excuse_is_in_the_contract_or_needs_no_move(excuse: Excuse) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/docker-swarm.md").read_text()
-    contract = " ".join(page.partition("## The contract")[2].partition("\n## ")[0].split())
+    contract = " ".join(page.partition("## Guarantees and risks")[2].partition("\n## ")[0].split())
     assert excuse.sources
     assert all(each in contract or hasattr(stock_limits, each) for each in excuse.sources)
 
