@@ -15,6 +15,7 @@ def swarmlab_add_options() -> Sequence[Option]:
         Option("night_hours", 6.0, "hours from midnight on in which power has the night's price"),
         Option("night_price", 0.1, "price of a kWh at night"),
         Option("day_price", 0.3, "price of a kWh in the rest of the day"),
+        Option("start_hour", 0.0, "time of day at which the run starts, such as 14.5 for 14:30"),
     )
 
 
@@ -24,13 +25,15 @@ def swarmlab_metrics(
 ) -> dict[str, float]:
     """Return `energy_kwh` and `power_cost`. Machines without labels for their watts draw only what their tasks do."""
     night, night_price, day_price = (options[f"power.{name}"] for name in ("night_hours", "night_price", "day_price"))
-    if not 0 <= night <= 24:
-        raise ValueError(f"power.night_hours is {night:g}, wanted: 0 to 24")
+    for name in ("power.night_hours", "power.start_hour"):
+        if not 0 <= options[name] <= 24:
+            raise ValueError(f"{name} is {options[name]:g}, wanted: 0 to 24")
 
     def cost_until(seconds: float) -> float:
-        """Return the cost of 1 kW since the start of the run, which is at midnight."""
-        days, hour = divmod(seconds / 3600, 24)
-        return float(seconds / 3600 * day_price + (days * night + min(hour, night)) * (night_price - day_price))
+        """Return the cost of 1 kW from the midnight before the run until `seconds` after its start."""
+        hours = options["power.start_hour"] + seconds / 3600
+        days, hour = divmod(hours, 24)
+        return float(hours * day_price + (days * night + min(hour, night)) * (night_price - day_price))
 
     total = energy = 0.0
     for period in node_periods or periods:

@@ -315,13 +315,14 @@ def simulate_trace(
         if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):
             placements.append(describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off))
         notes = [*placements, *held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
+        power_notes = [*_boot_notes(run, trace, cluster), *_tariff_notes(run, host)]
         result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
         if result.reasons and len(trace.machines) == 1 and (trace.job != NO_JOB).all():
             result = replace(result, reasons=to_pool_reasons(result.periods))
-        result = _with_plugins(result, cluster, metrics, node_periods)
+        result = _with_plugins(result, cluster, metrics, node_periods, power_notes)
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
@@ -362,18 +363,21 @@ def simulate_trace(
 
 
 def _with_plugins(
-    result: RunResult, cluster: ObservedCluster, metrics: RunMetrics, node_periods: Sequence[NodePeriod] = ()
+    result: RunResult,
+    cluster: ObservedCluster,
+    metrics: RunMetrics,
+    node_periods: Sequence[NodePeriod] = (),
+    power_notes: Sequence[str] = (),
 ) -> RunResult:
     """Return the result with what `swarmlab_metrics` and `swarmlab_measure` add, and the notes about plugins."""
     host = cluster.host
     view = cluster.current_view() if any("view" in hook.arguments for hook in host.hooks.metrics) else None
     measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
-    notes = (*_list_plugin_notes(host), *result.notes)
+    plugin_notes = (*_list_plugin_notes(host), *power_notes)
+    notes = (*plugin_notes, *result.notes)
     if result.reasons is not None:
         added = tuple(name for name in measured if name not in result.metrics)
-        result = replace(
-            result, reasons=replace(result.reasons, plugin_notes=_list_plugin_notes(host), plugin_metrics=added)
-        )
+        result = replace(result, reasons=replace(result.reasons, plugin_notes=plugin_notes, plugin_metrics=added))
     return metrics.with_measures(
         replace(result, metrics=measured, notes=notes, job_models=_hash_job_models(result.run, host))
     )
@@ -568,6 +572,31 @@ def _idle_notes(run: Run, player: WorkloadPlayer, cluster: ObservedCluster) -> l
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
         return []
     return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
+
+
+def _boot_notes(run: Run, trace: Trace, cluster: ObservedCluster) -> list[str]:
+    """Return a note if the run ends less than a boot time after the last task without a job arrives.
+
+    It does not depend on whether a task is pending, because `ab` shows only the notes of the first seed.
+    """
+    if run.horizon or not cluster.host.hooks.powers:
+        return []
+    arrivals = trace.at[trace.job == NO_JOB]
+    boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
+    if not len(arrivals) or (booted := int(arrivals.max()) + boot_time) < cluster.elapsed:
+        return []
+    return [
+        "The run ends before a node could boot for the last task, and tasks that wait for a boot count as unfinished "
+        f"work. Set --horizon to {booted // api.MINUTE + 2}m or more"
+    ]
+
+
+def _tariff_notes(run: Run, host: Host) -> list[str]:
+    """Return a note if the plugin `power` assumes a start at midnight, but the log starts at another time of day."""
+    option, hour = "power.start_hour", round(host.run_facts.log_start / api.HOUR, 2) % 24
+    if not hour or option not in host.hooks.options or option in run.parameters:
+        return []
+    return [f"power_cost assumes that the run starts at midnight. For the log's time of day: --set {option}={hour:g}"]
 
 
 def _with_decision(error: LimitExceeded, decision: str) -> LimitExceeded:

@@ -150,6 +150,20 @@ def test_the_bill_has_the_price_of_each_hour(table):
     assert result.metrics["power_cost"] == pytest.approx(0.1 + 18 * 0.3 + 0.1)
 
 
+def test_the_start_hour_aligns_the_tariff_with_the_log(table):
+    """The job draws 1 kW from 23:30 to 00:30."""
+    log = table("job,arrival,lifetime,cpus", "1,2026-03-01T23:30:00,1h,100")
+    plain = ["sim", "run", "--workload", log, "--cluster", "1x100cpu/1GiB"]
+    assert "start_hour" not in run_command(plain).err
+    words = [*plain, "--plugin", "power"]
+    assert "--set power.start_hour=23.5\n" in run_command(words).err
+    assert "power.start_hour=23.5" in run_command(["ab", *words[2:], "--candidate-queue", "easy", "--seeds", "1"]).out
+    done = run_command([*words, "--set", "power.start_hour=23.5"])
+    assert ["power_cost", "0.2", "lower"] in map(str.split, done.out.splitlines())
+    assert "start_hour" not in done.err
+    assert "power.start_hour is 25, wanted: 0 to 24" in run_command([*words, "--set", "power.start_hour=25"]).err
+
+
 @pytest.mark.parametrize(
     ("hook", "result", "words"),
     [
