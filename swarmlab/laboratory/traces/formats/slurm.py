@@ -64,8 +64,9 @@ _SURE_NAMES = ColumnNames({**FIELDS, "alloccpus": ()})
 _PLAIN_NAMES = ColumnNames({"arrival": _OTHER_ARRIVALS})
 #: The command that prints all that is needed.
 COMMAND = (
-    "TZ=UTC sacct -P --allusers --duplicates "
-    "--format=JobID,User,Partition,Timelimit,State,Submit,Eligible,Start,End,Elapsed,NNodes,AllocCPUS,ReqMem,AllocTRES"
+    "TZ=UTC sacct -P -X --allusers --duplicates "
+    "--format=JobID,JobName,User,Account,Partition,QOS,Timelimit,State,Submit,Eligible,Start,End,Elapsed,"
+    "NNodes,AllocCPUS,ReqMem,ReqTRES,AllocTRES,NodeList,Constraints,Reservation,SubmitLine"
 )
 #: Cells that only Slurm writes: a step, or memory for each CPU or node.
 _OWN_CELL = re.compile(r"[0-9](\.batch|\.extern|[MGT][cn])\b")

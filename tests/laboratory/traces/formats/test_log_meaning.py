@@ -182,7 +182,7 @@ def test_unused_columns_that_matter_have_a_note(column: str, harmless: str, cell
 
 
 def test_the_manual_has_the_command_of_the_messages() -> None:
-    page = Path(__file__).parents[4] / "docs/guides/workloads.md"
+    page = Path(__file__).parents[4] / "docs/research/slurm.md"
     assert set(COMMAND.split()) <= set(page.read_text().split())
 
 
