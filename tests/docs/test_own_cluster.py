@@ -92,7 +92,7 @@ async def test_install_join_and_remove_a_node() -> None:
         assert await m1.is_at(api.DaemonState.INACTIVE), "`systemctl` returns only when the node answers"
         await asyncio.gather(w1.install(), w2.install())
 
-        with ManualSection("multi-host.md", "Create and join") as section:
+        with ManualSection("multi-host.md", "Create a cluster and add nodes") as section:
             printed = await section.type(m1, "swarmlab swarm init")
             token = find_token(printed)
             assert find_join_command(printed) == section.find("swarmlab swarm join").text.replace(EXAMPLE_TOKEN, token)
@@ -179,7 +179,7 @@ async def test_replace_a_manager_and_change_an_address() -> None:
         node_id = (await list_nodes(m1))["m2"].id
         m2.host.set_address(OWN_ADDRESS)
         await m2.type(f"sed -i 's|^ExecStart=.*|ExecStart={moved_exec_start()}|' {UNIT_FILE}")
-        with ManualSection("multi-host.md", "Change an address") as section:
+        with ManualSection("multi-host.md", "Change an IP address") as section:
             await section.type_all(m2)
         await until_nodes([m1, m2, m4], [])
         assert (await list_nodes(m2))["m2"].id == node_id
@@ -195,7 +195,7 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
         await m1.type("swarmlab node update --label-add rack=left m2")
         node_id = (await list_nodes(m1))["m2"].id
 
-        with ManualSection("multi-host.md", "Back up") as section:
+        with ManualSection("multi-host.md", "Create a backup") as section:
             await section.type_all(m2)
         assert (m2.home / ARCHIVE).stat().st_mode & 0o777 == 0o600
         await until_nodes([m1, m2, m3], [w1])
@@ -254,7 +254,7 @@ async def test_restore_all_managers() -> None:
         await m3.type("swarmlab swarm update --autolock")
         key = await m3.type("swarmlab swarm unlock-key -q")
         await m1.type("echo blue | swarmlab secret create before -")
-        with ManualSection("multi-host.md", "Back up") as section:
+        with ManualSection("multi-host.md", "Create a backup") as section:
             await section.type_all(m1)
         assert await m1.is_at(api.DaemonState.LOCKED)
         await m1.type("swarmlab swarm unlock", key)
@@ -295,7 +295,7 @@ async def test_docker_uses_a_local_cluster() -> None:
     async with manual_machines("laptop") as (laptop,):
         await laptop.install(service=False)
         laptop.host.import_busybox("alpine")
-        with ManualSection("docker-compatibility.md", "Use `docker` and other Docker clients") as section:
+        with ManualSection("docker-compatibility.md", "Use the Docker CLI") as section:
             section.type_in_second_terminal(laptop, "swarmlab --workers")
 
             async def count_ready() -> int:
@@ -323,7 +323,7 @@ async def test_docker_on_another_machine_needs_a_certificate() -> None:
         certificates.mkdir(exist_ok=True)
         for name in ("ca.pem", "cert.pem", "key.pem"):
             shutil.copy(m1.home / name, certificates)
-        with ManualSection("docker-compatibility.md", "Clients on other machines") as section:
+        with ManualSection("docker-compatibility.md", "Remote access over TLS") as section:
             section.type_in_second_terminal(m1, "swarmlab daemon")
             await until_equal(partial(m1.is_at, api.DaemonState.INACTIVE), True)
             await m1.type("swarmlab swarm init")
@@ -343,14 +343,11 @@ async def test_docker_on_another_machine_needs_a_certificate() -> None:
             await section.type(laptop, "docker --tlsverify")
 
 
-# docker-compatibility.md
-
-
 @on_hosts
 async def test_an_engine_joins_swarmlab() -> None:
     async with manual_machines("m1", "engine") as (m1, engine):
         await create_cluster([m1], [])
-        with ManualSection("docker-compatibility.md", "A Docker Engine as a worker of swarmlab") as section:
+        with ManualSection("docker-compatibility.md", "Join a Docker Engine to swarmlab") as section:
             token = find_token(await section.type(m1, "swarmlab swarm join-token"))
             await section.type(engine, "docker swarm join", token=token)
             await until_nodes([m1], [engine])
@@ -367,7 +364,7 @@ async def test_swarmlab_joins_docker() -> None:
     async with manual_machines("docker", "w1") as (docker, w1):
         await w1.install(service=False)
         await docker.type("docker swarm init")
-        with ManualSection("docker-compatibility.md", "swarmlab as a worker of Docker") as section:
+        with ManualSection("docker-compatibility.md", "Join swarmlab to a Docker Swarm as a worker") as section:
             token = find_token(await section.type(docker, "docker swarm join-token"))
             await section.type(w1, "swarmlab swarm join", token=token)
             states = partial(output_lines, docker, "docker node ls --format '{{.Hostname}} {{.Status}}'")
@@ -387,7 +384,7 @@ async def test_swarmlab_joins_docker() -> None:
 async def test_networks() -> None:
     async with manual_machines("m1", "w1", "w2") as (m1, w1, w2):
         await create_cluster([m1], [w1, w2])
-        with ManualSection("networking.md", "Networks") as section:
+        with ManualSection("networking.md", "Create an overlay network") as section:
             *_, hostname, findings = await section.type_all(m1)
         containers = [await list_containers(machine) for machine in (m1, w1, w2)]
         assert hostname.strip() in {container[:12] for each in containers for container in each}

@@ -56,7 +56,7 @@ def blocks(heading: str, language: str = "sh") -> list[list[str]]:
 
 def moved_exec_start() -> str:
     """Return the `ExecStart` that the manual gives to a machine with a new address."""
-    [[line]] = blocks("Change an address", "ini")
+    [[line]] = blocks("Change an IP address", "ini")
     return line.removeprefix("ExecStart=")
 
 

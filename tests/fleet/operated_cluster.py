@@ -188,10 +188,10 @@ class OperatedCluster:
     async def change_address(self, machine: OperatedMachine, address: str) -> None:
         print(f"      {machine.name} gets the address {address}")
         machine.host.set_address(address)
-        await self._type_block(machine, "Change an address")
+        await self._type_block(machine, "Change an IP address")
 
     async def back_up(self, machine: OperatedMachine) -> Path:
-        await self._type_block(machine, "Back up")
+        await self._type_block(machine, "Create a backup")
         return machine.home / ARCHIVE
 
     async def restore_one(self, machine: OperatedMachine) -> None:

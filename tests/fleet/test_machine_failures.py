@@ -1,6 +1,6 @@
 """Failures of an Engine and of its machine, first under Docker Swarm and then under swarmlab, on the same two hosts.
 
-With `-s`, it prints the times behind docs/operations/multi-host.md. $DOCKER_SUITE chooses another Engine.
+With `-s`, it prints the times behind docs/reference/benchmarks.md. $DOCKER_SUITE chooses another Engine.
 """
 
 import os
