@@ -29,9 +29,10 @@ def test_each_export_for_authors_is_in_the_reference(module) -> None:
 
 
 def test_the_architecture_names_each_package_and_only_paths_that_exist() -> None:
-    text = (REFERENCE / "contributing.md").read_text()
+    text = (ROOT / "docs/internals/architecture.md").read_text()
     packages = [path.parent.name for path in ROOT.glob("swarmlab/*/__init__.py")]
     assert not [name for name in packages if f"`{name}`" not in text]
+    text += (ROOT / "docs/internals/contributing.md").read_text()
     paths = re.findall(r"`((?:swarmlab|strategies|tests)/[\w/.]+)`", text)
     assert paths
     assert not [path for path in paths if not (ROOT / path).exists()]
