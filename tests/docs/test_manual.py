@@ -103,17 +103,26 @@ def test_the_generated_pages_are_those_of_the_code() -> None:
 
 
 def test_links_lead_to_a_page_and_its_heading() -> None:
-    headings = {page: {_anchor(line) for line in _headings(page)} for page in PAGES}
+    pages = [*PAGES, ROOT / "CHANGELOG.md", *sorted(ROOT.glob("examples/**/README.md"))]
+    headings = {page: {_anchor(line) for line in _headings(page)} for page in pages}
     wrong = []
-    for page in PAGES:
+    for page in pages:
         for target in re.findall(r"\]\(([^)\s]+)\)", page.read_text()):
             path, _, anchor = target.partition("#")
             if "://" in path:
                 continue
             other = (page.parent / path).resolve() if path else page
             if not other.exists() or (anchor and anchor not in headings.get(other, ())):
-                wrong.append(f"{page.name}: {target}")
+                wrong.append(f"{page.relative_to(ROOT)}: {target}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_each_release_of_the_changelog_has_the_same_headings() -> None:
+    _, *releases = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
+    assert releases
+    for release in releases:
+        found = re.findall(r"^#+ (.+)$", release, re.MULTILINE)
+        assert found == [name for name in ("Upgrading", "Added", "Changed", "Fixed") if name in found]
 
 
 def _headings(page: Path) -> list[str]:
