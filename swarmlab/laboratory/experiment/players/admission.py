@@ -1,7 +1,7 @@
 """Admission: finds the tasks and jobs of a trace that the machines cannot hold, even if all are empty."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
-from swarmlab.laboratory.experiment.players.trace_objects import job_labels
+from swarmlab.laboratory.experiment.players.trace_objects import job_labels, service_spec
 from swarmlab.laboratory.experiment.repacking import empty_view, find_unplaceable
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import (
@@ -29,6 +29,9 @@ from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: Most services times nodes for which plugins decide on the admission of jobs.
+_MOST_REPLICAS = 20_000
 
 
 class RejectedTasks(NamedTuple):
@@ -60,18 +63,24 @@ def find_rejected(
     """Return the tasks that are left out, since they can never start.
 
     `specs` has the spec of each kind, `arrives` whether each task arrives within the run. Plugins count only under a
-    queue, which such a job would block; and not beside services, for which a filter may wait.
+    queue, which such a job would block. A filter may wait for a service to come or go, so it is tried both ways.
     """
     rejected, hooks = _find_oversized(trace, specs, arrives, nodes, Host(host.strategy)), host.hooks
     has_rules = not all(is_shipped(each.function) for each in (*hooks.filters, *hooks.limits, *hooks.affinities))
-    if not (has_rules and hooks.queues and trace.jobs) or any(kind.service for kind in trace.kinds):
+    services = list({kind.name: kind for kind in trace.kinds if kind.service}.values())
+    if not (has_rules and hooks.queues and trace.jobs) or len(services) * len(nodes) > _MOST_REPLICAS:
         return rejected
-    view, known, names = empty_view(nodes, (), host, EPOCH), dict[object, bool](), []
+    occupied = (nodes, ()) if services else ((),)
+    views = [empty_view(nodes, _run_services(services, each), host, EPOCH) for each in occupied]
+    known, names = dict[object, bool](), []
     for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
         if arrives[first] and not rejected.mask[first]:
             parts = Counter(trace.kind[first:after].tolist()).items()
             if (key := (*parts, job.user, job.queue, job.priority, job.requested)) not in known:
-                known[key] = all(_is_allowed(job, trace.kinds[kind], specs[kind], count, view) for kind, count in parts)
+                known[key] = all(
+                    any(_is_allowed(job, trace.kinds[kind], specs[kind], count, view) for view in views)
+                    for kind, count in parts
+                )
             if not known[key]:
                 rejected.mask[first:after] = True
                 names.append(job.name)
@@ -79,6 +88,24 @@ def find_rejected(
         return rejected
     note = f"Jobs left out, since a plugin rejects them on the empty machines: {len(names):,} ({join_names(names)})"
     return rejected._replace(notes=[*rejected.notes, note])
+
+
+def _run_services(kinds: Sequence[TaskKind], nodes: Sequence[api.Node]) -> Iterator[api.Service | api.Task]:
+    """Yield these services, each with one replica without reservations on each of these nodes."""
+    for kind in kinds:
+        service = api.Service(id=api.ServiceId(kind.name), spec=service_spec(kind, len(nodes)))
+        yield service
+        for slot, node in enumerate(nodes, 1):
+            yield api.Task(
+                id=api.TaskId(f"{kind.name}.{slot}"),
+                spec=replace(service.spec.task, resources=None),
+                service_id=service.id,
+                service_annotations=service.spec.annotations,
+                slot=slot,
+                node_id=node.id,
+                desired_state=api.TaskState.RUNNING,
+                status=api.TaskStatus(state=api.TaskState.RUNNING),
+            )
 
 
 def _is_allowed(job: TraceJob, kind: TaskKind, spec: api.TaskSpec, count: int, view: SchedulerView) -> bool:
