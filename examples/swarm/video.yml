@@ -1,0 +1,2 @@
+services:
+  encoder: {image: video/encoder, deploy: {replicas: 3}}
