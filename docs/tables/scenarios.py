@@ -12,7 +12,7 @@ from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS
 from tables.markdown import table
 
 SCENARIO_HEADINGS: dict[type[scenario.ScenarioObject], str] = {
-    scenario.Scenario: "The file",
+    scenario.Scenario: "Top-level keys",
     scenario.NodeEntry: "Nodes",
     scenario.ServiceEntry: "Services",
     scenario.UsageEntry: "Usage",

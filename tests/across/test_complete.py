@@ -81,8 +81,9 @@ def is_used(name: str, texts: str) -> bool:
 
 
 def labels() -> Iterator[str]:
-    """Yield the labels that the manual mentions: all words `swarmlab.x` that are no modules."""
-    words = {word for page in MANUAL.rglob("*.md") for word in re.findall(r"\bswarmlab\.[a-z.-]+\b", page.read_text())}
+    """Yield the labels that the manual lets users set: all words `swarmlab.x` that are no modules."""
+    pages = (re.sub(r"(?s)### Labels that swarmlab sets.*?\n#", "", page.read_text()) for page in MANUAL.rglob("*.md"))
+    words = {word for page in pages for word in re.findall(r"\bswarmlab\.[a-z.-]+\b", page)}
     for word in sorted(words):
         if importlib.util.find_spec(".".join(word.split(".")[:2])) is None:
             yield word

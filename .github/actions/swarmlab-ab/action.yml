@@ -1,11 +1,11 @@
 name: swarmlab ab
-description: Compares a placement strategy or a plugin with a baseline, and comments on the pull request whether it is better or worse.
+description: A/B tests a placement strategy or plugin against a baseline, and posts the verdict on the pull request.
 inputs:
   candidate:
     description: The strategy to evaluate, NAME or FILE.py:CLASS. Without it, both arms have the baseline's strategy.
     default: ""
   plugin:
-    description: Plugins to evaluate, one NAME or FILE.py per line. The baseline has them only with `baseline-ref`, in that version.
+    description: Plugins to evaluate, one NAME or FILE.py per line. With `baseline-ref`, the baseline loads their version at that commit.
     default: ""
   baseline:
     description: The strategy to compare with. With `baseline-ref`, the default is the candidate.
@@ -14,7 +14,7 @@ inputs:
     description: The commit, tag or branch with the code of the baseline, such as origin/main. Needs `fetch-depth 0`.
     default: ""
   cluster:
-    description: Machines, such as 20x8cpu/32GiB.
+    description: The simulated nodes, such as 20x8cpu/32GiB.
     default: ""
   workload:
     description: A trace, a generator or a scenario file.
@@ -23,13 +23,13 @@ inputs:
     description: Maximum number of seeds.
     default: "30"
   gates:
-    description: Limits for the candidate, one per line, such as `pending_p99 <= +5%`.
+    description: Regression thresholds, one per line, such as `pending_p99 <= +5%`.
     default: ""
   arguments:
     description: Further arguments of `swarmlab ab`, with shell quoting.
     default: ""
   name:
-    description: Distinguishes the comments if a pull request has several comparisons.
+    description: Distinguishes the comments if a pull request has several A/B tests.
     default: ""
   report-only:
     description: If `true`, a worse or inconclusive verdict does not fail the job.
@@ -44,14 +44,14 @@ inputs:
     description: If `false`, the report is only in the job summary.
     default: "true"
   token:
-    description: Token for the comment. If it may only read, as for forks, the report is only in the job summary.
+    description: Token for the comment. If it is read-only, as for forks, the report is only in the job summary.
     default: ${{ github.token }}
 outputs:
   verdict:
     description: better, same, worse or inconclusive.
     value: ${{ steps.compare.outputs.verdict }}
   folder:
-    description: Folder with the reports (report.html, report.json, report.md, report.xml).
+    description: Directory with the reports (report.html, report.json, report.md, report.xml).
     value: ${{ steps.compare.outputs.folder }}
   artifact:
     description: Name of the artifact with the reports, unique within the workflow run.

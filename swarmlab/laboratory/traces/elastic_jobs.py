@@ -22,10 +22,14 @@ from swarmlab.laboratory.traces.trace import ENDLESS, Trace, factorize, job_boun
 
 SIZE_COLUMNS = ("min_size", "max_size", "resize_cost")
 ELASTIC_SETTINGS = (
-    Setting("max", distribution_parser(parse_positive), None, "most tasks, unless a job has more: a distribution"),
-    Setting("min", distribution_parser(parse_positive), "1", "fewest tasks, unless a job has fewer: a distribution"),
+    Setting(
+        "max", distribution_parser(parse_positive), None, "maximum tasks, or the job's size if larger (distribution)"
+    ),
+    Setting(
+        "min", distribution_parser(parse_positive), "1", "minimum tasks, or the job's size if smaller (distribution)"
+    ),
     Setting("cost", parse_span, "0", "time without progress after each resize"),
-    Setting("share", share, "1", "chance of each job to become elastic"),
+    Setting("share", share, "1", "probability that a job becomes elastic"),
 )
 
 

@@ -52,19 +52,19 @@ def _memory(text: str) -> tuple[RandomLaw, bool]:
 
 #: Settings of the properties of tasks.
 TASK = (
-    Setting("cpu", distribution_parser(api.parse_cpus), "1", "CPUs of a task: a distribution"),
-    Setting("memory", _memory, "2GiB", "memory of a task: a distribution; with /cpu at its end: per CPU"),
+    Setting("cpu", distribution_parser(api.parse_cpus), "1", "CPUs per task (distribution)"),
+    Setting("memory", _memory, "2GiB", "memory per task, or per CPU with the suffix /cpu (distribution)"),
     Setting("generic", api.parse_generic_resources, "", "generic resource of a task, such as gpu=1"),
     Setting("constraint", str, "", "placement constraint of a task, such as node.labels.zone==a"),
     Setting("max-per-node", count, "0", "maximum number of tasks of one kind on a node; 0: no limit"),
-    Setting("name", str, "task", "beginning of the names of task kinds"),
+    Setting("name", str, "task", "name prefix of the task kinds"),
 )
 #: Settings of arrivals and lifetimes.
 ARRIVALS = (
     Setting("tasks", parse_positive, "", f"number of tasks; {TASKS} if `span` is not given either"),
-    Setting("span", parse_positive_duration, "", "duration of the arrivals"),
-    Setting("lifetime", parse_lifetime, "exponential:10m", "running time of a task: a distribution, or `endless`"),
-    Setting("batch", distribution_parser(parse_positive), "1", "tasks that arrive together: a distribution"),
+    Setting("span", parse_positive_duration, "", "period in which tasks arrive"),
+    Setting("lifetime", parse_lifetime, "exponential:10m", "task run time (distribution), or `endless`"),
+    Setting("batch", distribution_parser(parse_positive), "1", "tasks that arrive together (distribution)"),
     Setting("services", count, "0", "number of services that the tasks belong to; 0: tasks without a service"),
     *TASK,
 )
@@ -201,35 +201,35 @@ def _sizes(law: RandomLaw, rng: PortableRandom, number: int, unit: int) -> NDArr
 
 GENERATORS: dict[str, Generator] = {
     "poisson": Generator(
-        "Arrivals at a constant rate, independent of each other",
-        (Setting("rate", rate, "1/s", "mean arrivals: 5/s, 100/m, 3/h or 1000/d"), *ARRIVALS),
+        "Independent arrivals at a constant mean rate (a Poisson process)",
+        (Setting("rate", rate, "1/s", "mean arrival rate: 5/s, 100/m, 3/h or 1000/d"), *ARRIVALS),
         _poisson,
     ),
     "diurnal": Generator(
-        "Arrivals with a quiet and a busy time each day",
+        "Arrivals that follow a day and night cycle",
         (
-            Setting("rate", rate, "1/s", "mean arrivals over a day"),
+            Setting("rate", rate, "1/s", "mean arrival rate over a cycle"),
             Setting("swing", share, "0.6", "the rate varies between 1 - swing and 1 + swing times its mean"),
-            Setting("period", parse_positive_duration, "1d", "length of the day, which begins with the lowest rate"),
+            Setting("period", parse_positive_duration, "1d", "cycle length; a cycle starts at the lowest rate"),
             *ARRIVALS,
         ),
         _diurnal,
     ),
     "bursts": Generator(
-        "Bursts of many tasks at random times",
+        "Load spikes: bursts of tasks at random times",
         (
             Setting("every", parse_positive_duration, "10m", "mean time between bursts"),
-            Setting("size", distribution_parser(parse_positive), "exponential:100", "tasks of a burst: a distribution"),
+            Setting("size", distribution_parser(parse_positive), "exponential:100", "tasks per burst (distribution)"),
             Setting("width", parse_span, "10s", "duration of a burst"),
             *(setting for setting in ARRIVALS if setting.name != "batch"),
         ),
         _bursts,
     ),
     "services": Generator(
-        "Services that start early and stay",
+        "Long-running replicated services",
         (
             Setting("count", parse_positive, "100", "number of services"),
-            Setting("replicas", distribution_parser(parse_positive), "3", "tasks of a service: a distribution"),
+            Setting("replicas", distribution_parser(parse_positive), "3", "replicas per service (distribution)"),
             Setting("within", parse_span, "0", "the services start at random times within this duration"),
             *TASK,
         ),

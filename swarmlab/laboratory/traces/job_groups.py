@@ -18,13 +18,13 @@ from swarmlab.laboratory.traces.distributions import (
 )
 from swarmlab.laboratory.traces.trace import NO_JOB, Trace, TraceJob, job_bounds, with_columns
 
-_SIZE = Setting("size", distribution_parser(parse_positive), None, "jobs that arrive together: a distribution")
+_SIZE = Setting("size", distribution_parser(parse_positive), None, "jobs that arrive together (distribution)")
 WORKFLOW_SETTINGS = (
     _SIZE,
-    Setting("needs", distribution_parser(count), "choice:0:1:2", "earlier ones that a job waits for: a distribution"),
-    Setting("width", parse_positive, "8", "these are among so many jobs before it"),
+    Setting("needs", distribution_parser(count), "choice:0:1:2", "dependencies per job (distribution)"),
+    Setting("width", parse_positive, "8", "number of preceding jobs from which dependencies are drawn"),
 )
-ARRAY_SETTINGS = (_SIZE, Setting("throttle", count, "0", "most jobs of an array that run at a time; 0: no limit"))
+ARRAY_SETTINGS = (_SIZE, Setting("throttle", count, "0", "maximum concurrent jobs per array; 0: no limit"))
 
 
 def make_workflows(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom) -> Trace:

@@ -206,7 +206,7 @@ def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
 
 
 def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
-    """Make a job of each batch without one, apart from replicas. Its tasks get the lifetime of the first one."""
+    """Turn each batch into a job without one, apart from replicas. Its tasks get the lifetime of the first one."""
     replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
     tasks = np.flatnonzero((trace.job == NO_JOB) & ~replicas)
     if not len(tasks):
@@ -367,7 +367,7 @@ def _running(text: str) -> str:
 
 STEPS: dict[str, TraceTransform] = {
     "slice": TraceTransform(
-        "Keep the tasks that arrive between two times; the first one becomes 0",
+        "Keep the tasks that arrive in a time range, and shift its start to time 0",
         (
             Setting("when", _when, None, "FROM-TO such as 0h-24h; 6h- has no end"),
             Setting(
@@ -390,19 +390,19 @@ STEPS: dict[str, TraceTransform] = {
         _scale,
     ),
     "lifetimes": TraceTransform(
-        "Replace the lifetimes",
+        "Draw new task lifetimes from a distribution",
         (Setting("law", parse_lifetime, None, "a distribution such as exponential:10m, or `endless`"),),
         _draw_other_lifetimes,
     ),
     "thin": TraceTransform(
-        "Keep a share of the batches, chosen at random",
-        (Setting("share", share, None, "share to keep, from 0 to 1"),),
+        "Downsample: keep a random fraction of the batches",
+        (Setting("share", share, None, "fraction to keep, from 0 to 1"),),
         lambda trace, settings, rng: with_columns(
             trace, tasks=np.concatenate(_repeat_batches(trace, settings["share"], rng))
         ),
     ),
     "inflate": TraceTransform(
-        "Repeat batches, chosen at random",
+        "Increase the load by duplicating random batches",
         (
             Setting("factor", factor, None, "factor for the number of batches, at least 1"),
             Setting("within", parse_span, "0", "maximum random delay of the copies"),
@@ -415,61 +415,55 @@ STEPS: dict[str, TraceTransform] = {
         _keep_first,
     ),
     "jitter": TraceTransform(
-        "Delay each batch randomly, for sources with coarse times",
+        "Delay each batch randomly, for sources with coarse timestamps",
         (Setting("within", parse_positive_duration, None, "maximum random delay"),),
         _jitter,
     ),
     "services": TraceTransform(
-        "Give each task without a service one of its own, so that it can be moved", (), _to_services
+        "Turn each standalone task into a single-replica service, which makes it movable", (), _to_services
     ),
     "redeploy": TraceTransform(
-        "Let the strategy place the tasks whose nodes the input names", (), lambda trace, _, __: redeploy(trace)
+        "Discard the initial placement, and start with empty nodes", (), lambda trace, _, __: redeploy(trace)
     ),
     "jobs": TraceTransform(
-        "Make a job of each batch, with the lifetime of its first task",
+        "Turn each batch into a job, with the lifetime of its first task",
         (
             Setting("users", count, "0", "number of users, drawn for each job; 0: none"),
             Setting("queues", count, "0", "number of queues, drawn for each job; 0: none"),
-            Setting("priorities", parse_positive, "1", "number of priorities from 0 on, drawn for each job"),
-            Setting(
-                "request", distribution_parser(factor), "", "requested time / lifetime, at least 1: a distribution"
-            ),
+            Setting("priorities", parse_positive, "1", "number of priority levels, starting at 0, drawn for each job"),
+            Setting("request", distribution_parser(factor), "", "requested time / lifetime, at least 1 (distribution)"),
             Setting("accounts", count, "0", "number of accounts, among which the users are divided; 0: none"),
-            Setting("qos", count, "0", "number of classes of service, drawn for each job; 0: none"),
-            Setting("cancel-after", parse_lifetime, "", "wait after which a job is cancelled: a distribution"),
+            Setting("qos", count, "0", "number of QOS levels, drawn for each job; 0: none"),
+            Setting("cancel-after", parse_lifetime, "", "wait after which a job is cancelled (distribution)"),
         ),
         _to_jobs,
     ),
-    "workflows": TraceTransform("Join consecutive jobs by random dependencies", WORKFLOW_SETTINGS, make_workflows),
-    "arrays": TraceTransform("Join consecutive jobs to arrays", ARRAY_SETTINGS, make_arrays),
+    "workflows": TraceTransform("Link consecutive jobs into random dependency DAGs", WORKFLOW_SETTINGS, make_workflows),
+    "arrays": TraceTransform("Group consecutive jobs into job arrays", ARRAY_SETTINGS, make_arrays),
     "requests": TraceTransform(
-        "Replace the requested times of jobs",
-        (
-            Setting(
-                "factor", distribution_parser(factor), None, "requested time / lifetime, at least 1: a distribution"
-            ),
-        ),
+        "Replace the jobs' requested times (time limits)",
+        (Setting("factor", distribution_parser(factor), None, "requested time / lifetime, at least 1 (distribution)"),),
         _replace_requests,
     ),
-    "elastic": TraceTransform("Let a queue change the number of tasks of jobs", ELASTIC_SETTINGS, make_elastic),
-    "usage": TraceTransform("Give the tasks a usage with daily cycles and bursts", USAGE_SETTINGS, generate_usage),
+    "elastic": TraceTransform("Make jobs elastic, so that a queue can resize them", ELASTIC_SETTINGS, make_elastic),
+    "usage": TraceTransform("Add synthetic usage with daily cycles and bursts", USAGE_SETTINGS, generate_usage),
     "machines": TraceTransform(
         "Replace the workload's machines",
         (Setting("shape", parse_machines, None, "as for --cluster: 100x16cpu/64GiB"),),
         lambda trace, settings, _: with_columns(trace, machines=settings["shape"], events=()),
     ),
     "labels": TraceTransform(
-        "Label all machines for a study of power",
+        "Label all machines for autoscaling and energy studies",
         (
-            Setting("boot_time", str, "", "time from switching a machine on until it takes tasks"),
-            Setting("idle_watts", _check_amount, "", "power of a machine that is on or boots, without its tasks"),
-            Setting("off_watts", _check_amount, "", "power of a machine that is off"),
-            Setting("price", _check_amount, "", "price of an hour in which a machine is on or boots"),
+            Setting("boot_time", str, "", "time from power-on until a machine accepts tasks"),
+            Setting("idle_watts", _check_amount, "", "power draw of an idle or booting machine"),
+            Setting("off_watts", _check_amount, "", "power draw of a powered-off machine"),
+            Setting("price", _check_amount, "", "hourly cost of a running or booting machine"),
         ),
         _label_machines,
     ),
     "failures": TraceTransform(
-        "Add failures of machines",
+        "Add random node failures and repairs",
         (
             Setting("mtbf", parse_positive_duration, "30d", "mean time between a repair and the next failure"),
             Setting("mttr", parse_positive_duration, "1h", "mean time to repair"),
@@ -478,7 +472,7 @@ STEPS: dict[str, TraceTransform] = {
                 "span",
                 parse_positive_duration,
                 "",
-                "how long machines fail and are repaired; default: as long as the workload, or 1d for a stack",
+                "period in which failures occur; default: the workload's duration, or 1d for a stack",
             ),
         ),
         _failures,

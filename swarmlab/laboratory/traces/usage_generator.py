@@ -30,14 +30,14 @@ def _parse_part(text: str) -> float:
 
 
 USAGE_SETTINGS = (
-    Setting("cpu", distribution_parser(factor), "uniform:0.2:1", "usual CPU / reservation, or CPUs without one"),
-    Setting("memory", distribution_parser(factor), "", "constant memory / reservation; default: 1"),
-    Setting("daily", _parse_part, "0.5", "share by which the CPU rises and falls in a day"),
-    Setting("peaks", parse_span, "8h", "the daily peaks of the services lie in this time around noon"),
-    Setting("bursts", _parse_part, "0.02", "share of the time in which a task has a burst"),
-    Setting("burst", factor, "3", "factor for the CPU during a burst"),
+    Setting("cpu", distribution_parser(factor), "uniform:0.2:1", "base CPU usage / reservation (or 1 CPU)"),
+    Setting("memory", distribution_parser(factor), "", "constant memory usage / reservation; default: 1"),
+    Setting("daily", _parse_part, "0.5", "relative amplitude of the daily CPU cycle"),
+    Setting("peaks", parse_span, "8h", "window around noon in which the services peak"),
+    Setting("bursts", _parse_part, "0.02", "fraction of the time that a task spends in bursts"),
+    Setting("burst", factor, "3", "CPU multiplier during a burst"),
     Setting("burst-time", parse_positive_duration, "30m", "duration of a burst"),
-    Setting("every", parse_positive_duration, "5m", "time between two values"),
+    Setting("every", parse_positive_duration, "5m", "sampling interval"),
     Setting("span", parse_positive_duration, "", "duration; default: that of the workload, or 1d if no task ends"),
 )
 

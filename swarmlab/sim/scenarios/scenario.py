@@ -28,7 +28,7 @@ class NodeEntry(ScenarioObject, frozen=True, kw_only=True):
 
     #: Host name.
     name: str = "w"
-    #: Number of equal nodes, which are called NAME1, NAME2 and so on.
+    #: Number of identical nodes, named NAME1, NAME2 and so on.
     count: int | None = None
     #: CPUs of each node.
     cpus: float = 4
@@ -73,7 +73,7 @@ class UpdateEntry(ScenarioObject, frozen=True, kw_only=True):
     order: str = "stop-first"
     #: `pause`, `continue` or `rollback`.
     failure_action: str = "pause"
-    #: Share of the tasks that may fail before `failure-action` is taken.
+    #: Fraction of the tasks that may fail before `failure-action` is taken.
     max_failure_ratio: float = 0.0
 
     def config(self) -> api.UpdateConfig:
@@ -153,9 +153,9 @@ class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
 class UsageEntry(ScenarioObject, frozen=True, kw_only=True):
     """What each task really uses."""
 
-    #: CPUs that each task uses. By default, it uses those that it reserves.
+    #: CPU usage per task. The default is its reservation.
     cpus: float | None = None
-    #: Memory that each task uses. By default, it uses what it reserves.
+    #: Memory usage per task. The default is its reservation.
     memory: str | None = None
 
     def amounts(self) -> tuple[int | None, int | None]:
@@ -189,9 +189,9 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     generic: str = ""
     #: CPU limit of each task, for plugins to read; 0 means none. It does not cap `usage`.
     limit_cpus: float = 0
-    #: The same for memory.
+    #: Memory limit, with the same rules.
     limit_memory: str = "0"
-    #: What each task that runs this `image` really uses. If a scenario has any usage, strategies and plugins get a
+    #: Actual usage of each task that runs this `image`. If a scenario has any usage, strategies and plugins get a
     #: sample of each running task every ten seconds, and `--workload` reports overload.
     usage: UsageEntry | None = None
     #: Labels of the service.
@@ -206,11 +206,11 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     host_ports: tuple[int, ...] = ()
     #: Restart policy.
     restart: RestartEntry = RestartEntry()
-    #: Settings of updates.
+    #: Rolling update settings.
     update: UpdateEntry | None = None
-    #: Settings of rollbacks.
+    #: Rollback settings.
     rollback: UpdateEntry | None = None
-    #: Behaviour of the service's tasks that run this `image`. It replaces the `tasks` at the top level of the file.
+    #: Behavior of the service's tasks that run this `image`. It replaces the `tasks` at the top level of the file.
     tasks: TaskEntry | None = None
 
     @property
@@ -311,7 +311,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     update: Mapping[str, str] = field(default_factory=dict)
     #: Successful moves since the start.
     moves: int | None = None
-    #: Upper limit of the successful moves.
+    #: Maximum number of successful moves.
     moves_at_most: int | None = None
     #: Number of moves in the last `rebalance-plan`.
     planned: int | None = None
@@ -321,7 +321,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     halted: bool | None = None
     #: Tasks that stopped running since the last `mark`. Moved tasks and tasks of lost nodes do not count.
     restarts: int | None = None
-    #: Whether the cluster has converged: all wanted tasks run, and a minute passed without commits.
+    #: Whether the cluster has converged: all desired tasks run, and a minute passed without commits.
     at_rest: bool | None = None
 
 
@@ -330,13 +330,13 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
 
     #: Time since the start.
     at: str
-    #: Cuts the power of this node.
+    #: Powers off this node, which simulates a crash.
     stop: str | None = None
-    #: Restores the power of this node.
+    #: Powers on this node, which then rejoins.
     start: str | None = None
     #: Kills the agent process of this node, while the machine stays on.
     kill: str | None = None
-    #: Starts the agent of this node again.
+    #: Restarts this node's agent.
     revive: str | None = None
     #: Adds nodes.
     join: NodeEntry | None = None
@@ -344,19 +344,19 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     #: `m1 w1 | m2 m3 w2`, or block one direction, as in `m1 > m2 m3`. Workers that you do not name stay connected to
     #: all sides.
     partition: str | None = None
-    #: Ends a partition. Write the value as for `partition`.
+    #: Ends a network partition. Write the value as for `partition`.
     heal: str | None = None
     #: Breaks the node's connection; both ends notice at once.
     hang_up: str | None = None
     #: Stops the process of the leading manager, and restarts it after this duration.
     restart_manager: str | None = None
-    #: Cuts the power of this manager.
+    #: Powers off this manager.
     manager_down: str | None = None
-    #: Restores the power of this manager.
+    #: Powers on this manager.
     manager_up: str | None = None
-    #: Cuts the power of the leader for this duration.
+    #: Powers off the leader for this duration.
     kill_leader: str | None = None
-    #: Makes the leader transfer its leadership. The value is a text that gives the reason.
+    #: Makes the leader transfer its leadership. The value is the reason.
     hand_over: str | None = None
     #: Changes disks: {manager: state}. The state is `stalls`, `fails`, `well`, or the random time that a write takes,
     #: such as `20ms~1`.
@@ -369,7 +369,7 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     demote: str | None = None
     #: Drains this node.
     drain: str | None = None
-    #: Keeps new tasks off this node.
+    #: Pauses (cordons) this node, so that it receives no new tasks.
     pause: str | None = None
     #: Makes this node active again.
     activate: str | None = None
@@ -385,27 +385,27 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     update: Mapping[str, ServiceEntry] | None = None
     #: Scales services: {service: replicas}.
     scale: Mapping[str, int] | None = None
-    #: Changes what tasks use: {service: usage}, or {service.slot: usage} for one replica, such as `web.2`. An amount
+    #: Changes task usage: {service: usage}, or {service.slot: usage} for one replica, such as `web.2`. An amount
     #: that you omit stays as it is.
     usage: Mapping[str, UsageEntry] | None = None
     #: Rolls this service back.
     rollback: str | None = None
     #: Removes this service.
     remove: str | None = None
-    #: Changes settings of the rebalancer: {setting: value}. Write each value as a string.
+    #: Changes rebalancer settings: {setting: value}. Write each value as a string.
     rebalance_set: Mapping[str, str] | None = None
-    #: Pauses the rebalancer. The value is a text that gives the reason.
+    #: Pauses the rebalancer. The value is the reason.
     rebalance_pause: str | None = None
-    #: Ends a pause or halt of the rebalancer. Takes any text.
+    #: Ends a pause or halt of the rebalancer. Takes any string.
     rebalance_resume: str | None = None
     #: Plans moves with this strategy, or with the current strategy if the value is empty.
     rebalance_plan: str | None = None
-    #: Carries out the last plan (`planned`) or a new one (`now`).
+    #: Applies the last plan (`planned`) or a new one (`now`).
     rebalance_apply: str | None = None
-    #: Resets the counter that the expectation `restarts` checks. Takes any text.
+    #: Resets the counter that the expectation `restarts` checks. Takes any string.
     mark: str | None = None
     #: Ends random failures, and random delays of the network and of commits. From then on, a task exits by itself only
-    #: if it belongs to a job. Takes any text.
+    #: if it belongs to a job. Takes any string.
     calm: str | None = None
     #: Checks the state of the cluster.
     expect: Expectation | None = None
@@ -431,9 +431,9 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
 class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
     """Network, disks and Raft settings of several managers."""
 
-    #: Random time that a message between managers takes.
+    #: Random network latency between managers.
     delay: str = "1ms~0.3"
-    #: Probability that a message is lost.
+    #: Probability that a message is lost (packet loss).
     loses: float = 0.0
     #: Probability that a message arrives twice.
     duplicates: float = 0.0
@@ -494,21 +494,21 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     source: str = ""
     #: Strategies that the scenario is written for; the first one is the default.
     strategies: tuple[str, ...] = ("spread",)
-    #: List of the workers at the start.
+    #: List of the initial workers.
     nodes: tuple[NodeEntry, ...] = ()
-    #: Services at the start: {name: service}.
+    #: Initial services: {name: service}.
     services: Mapping[str, ServiceEntry] = field(default_factory=dict)
     #: List of events.
     events: tuple[EventEntry, ...] = ()
     #: Virtual time at which the run ends.
     until: str
-    #: Interval of the workers' heartbeats.
+    #: Heartbeat interval of the workers.
     heartbeat: str = "5s"
-    #: Time that the rebalancer waits before it plans. Each new trigger, such as a returned node, restarts the wait.
+    #: Time that the rebalancer waits before it plans. Each new trigger, such as a rejoined node, restarts the wait.
     settle: str = "1s"
-    #: Old tasks that are kept for each replica.
+    #: Task history limit per replica.
     history: int = 5
-    #: Random time that a message between a worker and a manager takes.
+    #: Random network latency between workers and managers.
     delay: str = "1ms~0.3"
     #: Probability that a message between a worker and a manager breaks their connection.
     breaks: float = 0.0
@@ -522,7 +522,7 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     group: GroupEntry = GroupEntry()
     #: Clients that read and write through several managers. The run checks that their requests are linearizable.
     load: LoadEntry | None = None
-    #: Behaviour of all tasks.
+    #: Timing and failure rates of all tasks.
     tasks: TaskEntry = TaskEntry()
     #: Ignore events that the cluster rejects, or that occur while no manager is up.
     lenient: bool = False
