@@ -206,7 +206,7 @@ def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
 
 
 def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
-    """Turn each batch into a job without one, apart from replicas. Its tasks get the lifetime of the first one."""
+    """Make a job of each batch without one, apart from replicas. Its tasks get the lifetime of the first one."""
     replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
     tasks = np.flatnonzero((trace.job == NO_JOB) & ~replicas)
     if not len(tasks):
