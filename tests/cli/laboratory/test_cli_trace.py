@@ -79,7 +79,7 @@ def test_a_workload_is_generated_and_drawn(tmp_path: Path, capsys: pytest.Captur
 
 def test_formats_and_generators_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["trace", "generate"]) == Exit.OK
-    assert "\nfailures: Add failures of machines\n" in capsys.readouterr().out
+    assert "\nfailures: Add random node failures and repairs\n" in capsys.readouterr().out
     assert main(["trace", "import"]) == Exit.OK
     assert "\nopenb " in capsys.readouterr().out
     assert main(["trace", "import", "poisson"]) == Exit.USAGE
