@@ -15,9 +15,9 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.names import ServiceName, record_name
 from swarmlab.plugin.objects import CORE, GIB, NodeView, ObjectReader, ServiceView
 
-#: Thousandths of one device.
+#: One whole device in thousandths: 1000.
 WHOLE = 1000
-#: Nodes with so many recent failures come last. Source: SwarmKit `manager/scheduler/nodeinfo.go`, maxFailures.
+#: Number of recent task failures from which a node is chosen last: 5, as `maxFailures` in SwarmKit's scheduler.
 FAILURES = 5
 
 _ASKED = re.compile(r"(.+)_any")
@@ -64,10 +64,10 @@ def room_of(free: Ints, amount: int, count: int) -> Ints:
 
 
 def tightest(left: Sequence[int], width: int, depth: int) -> tuple[int, ...]:
-    """Return the rows of the devices that a task gets by default: those with the least sufficient room, ascending.
+    """Return the rows of the devices that a task gets by default: the fullest ones on which it fits, ascending.
 
-    The first device wins a tie. If too few have enough room, those with the most room are added. `width` and `depth`
-    are the results of `split_device_request`.
+    The first device wins a tie. If it fits on too few, the emptiest others are added. `width` and `depth` are the
+    results of `split_device_request`.
     """
     if width == 1:
         ascending = sorted(left)
@@ -102,7 +102,7 @@ class NodeTable(ABC):
         return f"<{len(self)} nodes: {names}; with columns such as cpu_free, memory_free, tasks and label(key)>"
 
     def to_list(self) -> list[NodeView]:
-        """Return all nodes. Since plugin API 1.2."""
+        """Return all nodes as `NodeView` objects. Since plugin API 1.2."""
         return list(self)
 
     @cached_property
@@ -121,7 +121,8 @@ class NodeTable(ABC):
 
     @property
     @abstractmethod
-    def hostnames(self) -> Sequence[str]: ...
+    def hostnames(self) -> Sequence[str]:
+        """Hostnames, in the order of `ids`."""
 
     @abstractmethod
     def index(self, node: str) -> int | None:
@@ -130,59 +131,59 @@ class NodeTable(ABC):
     @property
     @abstractmethod
     def cpu_total(self) -> Ints:
-        """Nano-CPUs that the node reports."""
+        """CPU capacity in nano-CPUs; 1e9 is one core."""
 
     @property
     @abstractmethod
     def cpu_free(self) -> Ints:
-        """Nano-CPUs that are not reserved."""
+        """Unreserved nano-CPUs."""
 
     @property
     @abstractmethod
     def memory_total(self) -> Ints:
-        """Bytes that the node reports."""
+        """Memory capacity in bytes."""
 
     @property
     @abstractmethod
     def memory_free(self) -> Ints:
-        """Bytes that are not reserved."""
+        """Unreserved memory in bytes."""
 
     @property
     @abstractmethod
     def tasks(self) -> Counts:
-        """Number of active tasks: those on the node that are not stopping."""
+        """Number of active tasks, which excludes those that are stopping or being replaced by an update or a move."""
 
     @property
     def guests(self) -> Counts:
-        """`tasks` without those that belong to the node, as of a global service. A node with a guest is *in use*."""
+        """`tasks` without global services and DaemonSets. A node with a guest is *in use*. Since plugin API 1.2."""
         return self.tasks
 
     @property
     def unreserved(self) -> Counts:
-        """Those of `tasks` that reserve no memory. Since plugin API 1.3."""
+        """Number of active tasks that reserve no memory. Since plugin API 1.3."""
         return np.where(self.memory_free == self.memory_total, self.tasks, np.int32(0))
 
     @property
     def asleep(self) -> Flags:
-        """A simulated machine that `swarmlab_power` has switched off, or that boots. A move to it makes it `needed`."""
+        """Whether a simulated node is powered off or booting. A move to it makes it `needed`. Since plugin API 1.2."""
         return np.zeros(len(self), np.bool_)
 
     @property
     @abstractmethod
     def ready(self) -> Flags:
-        """READY and ACTIVE: accepts new tasks."""
+        """Whether the node is schedulable, that is both ready and active."""
 
     @property
     @abstractmethod
     def suspect(self) -> Flags:
-        """The node was lost three times or more within the last ten minutes, as far as the present leader has seen.
+        """Whether the current leader lost contact with the node at least three times in the last ten minutes.
 
         It is the same in placement and in `rebalance`, and has no effect unless a plugin or strategy reads it.
         """
 
     @property
     def on_hold(self) -> Flags:
-        """The rebalancer refuses moves to the node because it is flapping. Only moves are held: False in placement.
+        """Whether the rebalancer refuses moves to the node because it is flapping. Always false during placement.
 
         A node is flapping from its third loss within five minutes until it has been ready for the setting `stable`.
         """
@@ -198,10 +199,7 @@ class NodeTable(ABC):
 
     @abstractmethod
     def failures_of(self, group: Group) -> Counts:
-        """Return the number of tasks of this service and spec version that failed in the last five minutes, per node.
-
-        Rejected tasks count too.
-        """
+        """Return the failed or rejected tasks of the group's service and spec version in the last five minutes."""
 
     @abstractmethod
     def label(self, key: str) -> Texts:
@@ -213,7 +211,7 @@ class NodeTable(ABC):
 
     @abstractmethod
     def domain(self, key: str) -> tuple[Counts, tuple[str, ...]]:
-        """Return the topology domains of `key`: the code of each node, and the value of each code, ascending."""
+        """Return the topology domains of `key` as a pair: an index for each node, and the sorted label values."""
 
     @property
     @abstractmethod
@@ -256,23 +254,28 @@ class NodeTable(ABC):
         rows = [column(kind) for kind in self.device_families.get(family, ())]
         return read_only(np.stack(rows) if rows else np.zeros((0, len(self)), np.int64))
 
+    def reserved_share(self, kind: str) -> Floats:
+        """Return the reserved share of a resource, from 0.0 (empty) to 1.0 (full). Since swarmlab 0.8.
+
+        `kind` is `"cpu"`, `"memory"`, a generic resource, or a device family such as `"gpu"`. A node without the
+        resource counts as full.
+        """
+        return self.usage(kind)
+
     @abstractmethod
     def usage(self, kind: str) -> Floats:
-        """Return the reserved share of "cpu", "memory" or a generic kind, from 0.0 (empty) to 1.0 (full).
-
-        A node without the resource counts as full, so an unknown kind gives 1.0 for every node. Shared devices such as
-        `gpu_0` are no kind "gpu" or "gpu_any": read them with `family_free("gpu")` and `family_total("gpu")`.
-        """
+        """Return `reserved_share(kind)`, under its older name. For measured usage, call `view.usage()`."""
 
     @property
     def mark(self) -> object:
-        """Identifies this branch for a later `changed_since`. Provisional."""
+        """Token that identifies the current state, for a later `changed_since`. Provisional."""
         return None
 
     def changed_since(self, mark: object) -> Ints | None:  # noqa: ARG002
-        """Return the nodes whose tasks changed since `mark`, a mark of this branch or its parent; None if unknown.
+        """Return the nodes whose tasks changed since `mark`, or `None` if that is unknown. Provisional.
 
-        With it a strategy that computes a value for each node separately recomputes only these nodes. Provisional.
+        If you cache a value per node, store `nodes.mark` with it, and recompute only these nodes. The mark must come
+        from this branch or its parent.
         """
         return None
 
@@ -342,12 +345,13 @@ def _to_units(column: Ints, unit: int) -> list[float]:
     return amounts
 
 
-#: Default window and percentile: of the samples in the window, usage is the one that this share does not exceed.
+#: Default time window of measured usage: five minutes.
 WINDOW = api.Duration(5 * api.MINUTE)
+#: Default percentile of measured usage: 0.95.
 PERCENTILE = 0.95
 #: A node is stale if its newest sample is older than this number of intervals.
 INTERVALS = 3
-#: Measured share of a node from which it is overloaded. Workers measure what tasks get, which is never all of it.
+#: Utilization from which plans treat a node as overloaded: 0.95, because tasks never receive all of a node.
 OVERLOADED = 0.95
 #: Where samples come from: `swarmlab_usage`, a simulated workload, swarmlab's workers, or nowhere.
 UsageSource = Literal["plugin", "workload", "workers", ""]
@@ -356,42 +360,48 @@ UsageSource = Literal["plugin", "workload", "workers", ""]
 class Sample(api.Value, frozen=True, kw_only=True):
     """Usage of one node, or of one task of a service, at one instant."""
 
+    #: Time of the measurement.
     at: api.Instant
     #: Id or hostname; empty in a sample of a service.
     node: str = ""
     #: Name of the service, if the amounts are those of one of its tasks; empty in a sample of a node.
     service: str = ""
+    #: CPU usage in nano-CPUs.
     nano_cpus: int = 0
+    #: Memory usage in bytes.
     memory_bytes: int = 0
 
 
 class Samples(api.Value, frozen=True, kw_only=True):
     """Samples of the last minutes from one source."""
 
+    #: The `Sample` objects.
     samples: tuple[Sample, ...] = ()
     #: Time between two samples of a node.
     interval: api.Duration
 
 
 class Usage(api.Value, frozen=True, eq=False, kw_only=True):
-    """Estimated usage, in columns with one entry per node, and of one task of the group."""
+    """Measured usage of each node, and the expected usage of one task of a group."""
 
-    #: Percentile of the node's usage, plus the estimated usage of each task that is newer than the latest sample.
-    #: Without a recent sample: the reservations, plus the average usage of a task for each task that reserves nothing.
+    #: CPU usage of each node. Without a recent sample, its reservations plus the average for each task that has none.
     nano_cpus: Ints
+    #: Memory usage of each node, computed like `nano_cpus`.
     memory_bytes: Ints
     #: Whether the node has a recent sample.
     known: Flags
-    #: Estimated usage of one task of the group: the percentile of its service, else its reservation, else the average
-    #: usage of a task in the cluster.
+    #: Expected CPU usage of one task of the group.
     need_nano_cpus: int
+    #: Expected memory usage of one task of the group.
     need_memory_bytes: int
 
 
 class TaskUsage(api.Value, frozen=True):
     """Usage of one task: a percentile of its samples, which include those from before it moved."""
 
+    #: CPU usage in nano-CPUs.
     nano_cpus: int
+    #: Memory usage in bytes.
     memory_bytes: int
-    #: Number of these samples. With 0, the usage is unknown, and the amounts are estimated as for a new task.
+    #: Number of samples. With 0, the amounts are estimated as for a new task.
     samples: int = 0

@@ -100,7 +100,7 @@ _COLUMNS = _Rules(
     split_words(
         "cpu_free cpu_total memory_free memory_total tasks tasks_of guests unreserved ready label usage "
         "generic_free generic_total astype reservation nano_cpus memory_bytes service service_name labels priority "
-        "get startswith"
+        "reserved_share get startswith"
     ),
     (
         *(abs, bool, float, int, Refusals, Scores),

@@ -131,6 +131,7 @@ def test_a_proof_holds_only_for_the_present_values():
     ("value", "is_proven"),
     [
         ("nodes.cpu_free / np.maximum(nodes.cpu_total, 1) * options['weight']", True),
+        *((value, True) for value in ("nodes.usage('cpu')", "nodes.reserved_share('cpu')")),
         ("np.where(nodes.label('disk') == 'ssd', 1 / (1 + nodes.tasks_of(group.service)), self.weight)", True),
         *((value, False) for value in ("nodes.tasks / nodes.tasks.max()", "max(nodes.tasks)", "nodes.tasks[::-1]")),
         *((value, False) for value in ("nodes.tasks[0]", "nodes.tasks @ nodes.tasks", "0 in nodes.tasks")),

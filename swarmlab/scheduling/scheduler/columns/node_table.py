@@ -26,6 +26,7 @@ from swarmlab.plugin import (
     Reservation,
     Texts,
     families,
+    family_asked,
     read_only,
     split_device_request,
 )
@@ -519,6 +520,8 @@ class BranchNodeTable(NodeTable):
                 total, free = self.cpu_total, self.cpu_free
             case "memory":
                 total, free = self.memory_total, self.memory_free
+            case _ if kind not in self.generic_kinds and (family := family_asked(kind) or kind) in self.device_families:
+                total, free = self.family_total(family), self.family_free(family)
             case _:
                 total, free = self.generic_total(kind), self.generic_free(kind)
         if self._usage_before is not None and kind in self._usage_before[0]:

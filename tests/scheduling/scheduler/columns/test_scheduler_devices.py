@@ -30,6 +30,16 @@ def assigned_devices(harness: SchedulerHarness, task: str) -> str:
     return format_generic_resources(harness.task(task).assigned_generic_resources)
 
 
+@pytest.mark.parametrize("method", ["reserved_share", "usage"])
+@pytest.mark.parametrize("kind", ["gpu", "gpu_any"])
+def test_reserved_share_covers_all_devices_of_a_family(method: str, kind: str) -> None:
+    web = a_service("web", generic="gpu_any=500")
+    view = SchedulerHarness([a_node("n0", generic=TWO), a_node("n1")], web).seen()
+    assert getattr(view.nodes, method)(kind).tolist() == [0, 1]
+    branch = view.after(Placement.of(view.group_of(web.id).id, [1, 0]))
+    assert getattr(branch.nodes, method)(kind).tolist() == [0.25, 1]
+
+
 def test_shares_are_taken_from_the_tightest_device() -> None:
     web, big = a_service("web", 4, generic="gpu_any=400"), a_service("big", 1, generic="gpu_any=700")
     harness = SchedulerHarness(a_node("n0", generic=TWO), [web, big])
