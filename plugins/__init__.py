@@ -1,4 +1,4 @@
-"""The shipped plugins. They use only `swarmlab.plugin`, as plugins of users do."""
+"""The built-in plugins. They use only `swarmlab.plugin`, as plugins of users do."""
 
 from collections.abc import Mapping
 
@@ -25,5 +25,5 @@ PLUGINS = {
 
 @hookimpl
 def swarmlab_register_plugins() -> Mapping[str, str]:
-    """Return the shipped plugins."""
+    """Return the built-in plugins."""
     return {name: f"{__name__}.{path}" for name, path in PLUGINS.items()}

@@ -20,9 +20,9 @@ is_static = True
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the key of the price, and how much it counts."""
     return (
-        Option("key", "node.labels.price", "key of nodes that holds the price"),
-        Option("weight", 1.0, "weight of the score beside others, >= 0"),
-        Option("decides", False, "the score decides, and the strategy only breaks ties"),
+        Option("key", "node.labels.price", "node attribute that holds the price"),
+        Option("weight", 1.0, "weight relative to other scores, >= 0"),
+        Option("decides", False, "the score takes precedence, and the strategy only breaks ties"),
     )
 
 

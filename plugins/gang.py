@@ -18,7 +18,7 @@ is_stateless = True
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the option: the label."""
-    return (Option("label", LABEL, "label of services: true, or the name of a gang that several share"),)
+    return (Option("label", LABEL, "service label: true, or the name of a gang that several share"),)
 
 
 @hookimpl

@@ -21,8 +21,8 @@ is_static = True
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: how much the preference counts."""
     return (
-        Option("weight", 1.0, "weight of the score beside others, >= 0"),
-        Option("decides", False, "the score decides, and the strategy only breaks ties"),
+        Option("weight", 1.0, "weight relative to other scores, >= 0"),
+        Option("decides", False, "the score takes precedence, and the strategy only breaks ties"),
     )
 
 

@@ -23,7 +23,7 @@ is_stateless = True
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the label and the limits."""
     return (
-        Option("label", "team", "label of services whose values have quotas"),
+        Option("label", "team", "service label whose values have quotas"),
         Option("limits", "", "VALUE tasks=N cpus=N memory=N[k|m|g|t], separated by commas; * is every other value"),
     )
 

@@ -10,9 +10,9 @@ from swarmlab.plugin import Option, PlacedJob, hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the labels that it reads, and the speeds across racks and at other sizes."""
     return (
-        Option("domain", "rack", "label of nodes whose value is the rack"),
+        Option("domain", "rack", "node label whose value is the rack"),
         Option("across", 0.5, "speed of a job whose nodes are in several racks"),
-        Option("label", "speed", "label of nodes whose value is their speed, such as 2 for a faster kind of GPU"),
+        Option("label", "speed", "node label with the node's speed, such as 2 for a faster kind of GPU"),
         Option("exponent", 1.0, "an elastic job with k times its tasks is k ** exponent times as fast"),
     )
 

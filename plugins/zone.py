@@ -21,7 +21,7 @@ is_stateless = True
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the key, and whether the limit applies to all services."""
     return (
-        Option("key", "node.labels.zone", "key of nodes whose values are the failure domains"),
+        Option("key", "node.labels.zone", "node attribute whose values are the failure domains"),
         Option("every", False, "apply the limit to every replicated service, with or without the label"),
     )
 

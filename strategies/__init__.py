@@ -1,4 +1,4 @@
-"""The shipped strategies. They use only `swarmlab.plugin`, as strategies of users do."""
+"""The built-in strategies. They use only `swarmlab.plugin`, as strategies of users do."""
 
 from collections.abc import Mapping
 
@@ -36,11 +36,11 @@ STRATEGIES = {
 
 @hookimpl
 def swarmlab_register_strategies() -> Mapping[str, str]:
-    """Return the shipped strategies."""
+    """Return the built-in strategies."""
     return {name: f"{__name__}.{path}" for name, path in STRATEGIES.items()}
 
 
 @hookimpl
 def swarmlab_register_plugins() -> Mapping[str, str]:
-    """Return the shipped queues."""
+    """Return the built-in queues."""
     return {f"{QUEUE_PREFIX}{name}": f"{__name__}.queues.{module}" for name, module in QUEUES.items()}

@@ -61,8 +61,8 @@ class BestFit(Strategy):
     Args:
         cpu_weight: Weight of CPU, >= 0.
         memory_weight: Weight of memory, >= 0.
-        generic_weight: Weight of each generic kind and each device family, >= 0.
-        steps: Round scores down to so many steps, and let the lower id win a tie; 0: do not round.
+        generic_weight: Weight of each generic resource or device family, >= 0.
+        steps: 100 rounds scores down to hundredths, as the published experiments do; 0 does not round.
     """
 
     name = "best-fit"

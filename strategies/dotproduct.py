@@ -24,7 +24,7 @@ class DotProduct(Strategy):
         largest: Prefer the largest product; else the smallest.
         scale: "node": divide amounts by the node's own totals; "largest": by those of the largest node.
         memory: Include memory.
-        steps: Round scores down to so many steps, and let the lower id win a tie; 0: do not round.
+        steps: 100 rounds scores down to hundredths, as the published experiments do; 0 does not round.
     """
 
     name = "dotproduct"

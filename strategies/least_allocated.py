@@ -21,7 +21,7 @@ class LeastAllocated(Strategy):
     Args:
         cpu_weight: Weight of CPU, >= 0.
         memory_weight: Weight of memory, >= 0.
-        generic_weight: Weight of each generic kind that the group requests, >= 0.
+        generic_weight: Weight of each generic resource or device family, >= 0.
     """
 
     name = "least-allocated"

@@ -89,8 +89,8 @@ class Fgd(TypicalTaskStrategy):
         family: Device family: "gpu" stands for the kinds gpu_0, gpu_1 and so on.
         typical: Typical tasks, "CPUS/THOUSANDTHS=WEIGHT" separated by commas: "3.152/810=1047,12.5/0=364"; empty:
             learned. Constraints follow the request: "8/1000 & node.labels.model==T4 = 12".
-        steps: Round scores down to so many steps, and let the lower id win a tie; 0: do not round, and let the node
-            with fewer tasks win.
+        steps: 100 rounds scores down to hundredths, and the lowest id wins ties. With 0, the node with fewer tasks
+            wins.
     """
 
     name = "fgd"

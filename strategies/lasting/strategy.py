@@ -187,8 +187,8 @@ class LastingMoves(Lasting):
 
     Args:
         fit: Weight of the free resources, >= 0.
-        tasks_per_move: At most one move for so many tasks that the cluster has run, >= 1.
-        gain_seconds: Node time that each move must save, >= 0.
+        tasks_per_move: With N >= 1, at most one move is made for every N tasks that the cluster has run.
+        gain_seconds: Node time that each move must be expected to save, >= 0.
     """
 
     name = "lasting-moves"

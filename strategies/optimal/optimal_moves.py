@@ -49,8 +49,7 @@ class OptimalMoves(Optimal):
         cells: Maximum number of variables of a batch for the solver.
         seed: Seed of the search.
         wait: Maximum time in seconds that new tasks, and moves, of a live cluster wait for the search; 0: do not wait.
-        price: Price of a move. Levelling a service gains at least 2. So below 2, services without costs, scores and
-            weighted terms are levelled first, whatever the loads of the nodes are.
+        price: Cost of a move. Evening out a service gains at least 2.
     """
 
     name = "optimal-moves"

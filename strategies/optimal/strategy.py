@@ -107,10 +107,12 @@ class Optimal(Strategy):
 
     Args:
         objective: "spread", "pack" or "load".
-        effort: Budget of a batch: deterministic seconds of the solver, and a factor of the steps of the search.
-        cells: Maximum number of variables (pairs of group and candidate node) for the solver.
+        effort: Work budget of a batch: deterministic seconds for the solver, and a factor for the search steps, which
+            also grow with the number of tasks.
+        cells: Largest problem for the solver, in pairs of a group and a feasible node.
         seed: Seed of the search.
-        wait: Maximum time in seconds that tasks of a live cluster wait for a plan; 0: place all greedily at once.
+        wait: Maximum seconds that new tasks in a live cluster stay pending before they get the best plan so far. With
+            0, they are placed greedily.
     """
 
     name = "optimal"

@@ -1,4 +1,4 @@
-"""The shipped queues. They use only `swarmlab.plugin`, as queues of users do."""
+"""The built-in queues. They use only `swarmlab.plugin`, as queues of users do."""
 
 #: {name: its module}, imported at first use.
 QUEUES = {

@@ -62,15 +62,15 @@ class Rebalance(Spread):
     moves. 'swarmlab help built-in-strategies' has the formula.
 
     Args:
-        price: Weight of restarting all tasks, >= 0.
-        overall: Weight of the nodes' loads (4) relative to the services (3), >= 0; 0 turns 4 off.
-        stop: Minimum gain of a move as a multiple of its cost, >= 0; 0 levels everything.
+        price: Cost of a move, >= 0, in units of 1 / (number of all tasks).
+        overall: Weight of node load (objective 4) relative to service spread (objective 3), >= 0; 0 disables it.
+        stop: Minimum ratio of gain to cost for a move, >= 0.
         slack: Allowed distance from the mean load, as a share of it, >= 0.
-        give_back: Tasks return to better choices unless the service's label forbids it.
+        give_back: Apply objective 2 to all services whose label does not forbid it.
         min_age_seconds: Younger tasks do not move; 0: no limit.
         local_volumes: No effect: the label `swarmlab.rebalance.allow` of a service decides.
-        usage: "on": the loads of 4 are measured CPU and memory, and overload outweighs 3; "auto": only in a simulated
-            workload with usage; "off": never.
+        usage: `on` balances measured usage, and overload then outweighs objective 3; `off` does not. `auto` is `on`
+            only in a simulated workload with usage, and `off` in a live cluster.
     """
 
     name = "rebalance"

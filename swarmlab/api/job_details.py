@@ -24,31 +24,39 @@ class JobDependency(Value, frozen=True):
 class JobDetails(Value, frozen=True, kw_only=True):
     """Properties that only some workloads have. Texts are empty if they are unknown."""
 
+    #: Account that the job is charged to.
     account: str = ""
-    #: Class of service.
+    #: Quality of service (QOS).
     qos: str = ""
+    #: Name of its job array.
     array: str = ""
-    #: Most jobs of its array that may wait in the queue or run at a time; 0: no limit.
+    #: Maximum number of jobs of its array that may be queued or running at once; 0 means no limit.
     throttle: Annotated[int, Meta(ge=0)] = 0
+    #: Dependencies, each with a `job`, a `kind` (`afterok`, `afterany` or `after`) and a `delay`.
     needs: tuple[JobDependency, ...] = ()
-    #: One of `needs` is enough.
+    #: Whether one satisfied dependency is enough.
     needs_one: bool = False
-    #: As the options `--nice`, `--exclusive` and `--constraint` of `sbatch`.
+    #: Value of `sbatch --nice`.
     nice: int = 0
+    #: Whether it was submitted with `sbatch --exclusive`.
     exclusive: bool = False
+    #: Value of `sbatch --constraint`.
     features: str = ""
     #: All queues that it was submitted to, if these are several.
     queues: tuple[str, ...] = ()
+    #: Requested GPU type.
     gpu_kind: str = ""
-    #: It already ran or waited when its log began.
+    #: Whether it was already running or pending when the log began.
     is_earlier: bool = False
-    #: The nodes on which it ran then, such as `c[01-04]`.
+    #: Its nodes when the log began, such as `c[01-04]`.
     node_list: str = ""
-    #: The nodes, CPUs and bytes of memory that it requested, where its log shows that it got more; otherwise 0.
+    #: Requested nodes, if the log shows that it was allocated more; otherwise 0.
     least_nodes: Annotated[int, Meta(ge=0)] = 0
+    #: Requested CPUs, under the same condition as `least_nodes`.
     least_cpus: Annotated[int, Meta(ge=0)] = 0
+    #: Requested bytes of memory, under the same condition as `least_nodes`.
     least_memory: Annotated[int, Meta(ge=0)] = 0
-    #: The GPUs that it got beyond its request, as an exclusive job does.
+    #: GPUs allocated beyond its request, as for an exclusive job.
     spare_gpus: Annotated[int, Meta(ge=0)] = 0
 
 

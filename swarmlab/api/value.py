@@ -104,8 +104,11 @@ def to_reason(why: Reason | str) -> Reason:
     return why if isinstance(why, Reason) else Reason("other", why)
 
 
+#: Id of a node, a string.
 NodeId = NewType("NodeId", str)
+#: Id of a service, a string.
 ServiceId = NewType("ServiceId", str)
+#: Id of a task, a string.
 TaskId = NewType("TaskId", str)
 NetworkId = NewType("NetworkId", str)
 ClusterId = NewType("ClusterId", str)
@@ -168,9 +171,13 @@ Instant = NewType("Instant", int)
 Duration = NewType("Duration", int)
 
 MICROSECOND = Duration(1_000)
+#: One millisecond in nanoseconds.
 MILLISECOND = Duration(1_000_000)
+#: One second in nanoseconds.
 SECOND = Duration(1_000_000_000)
+#: One minute in nanoseconds.
 MINUTE = Duration(60 * SECOND)
+#: One hour in nanoseconds.
 HOUR = Duration(60 * MINUTE)
 
 

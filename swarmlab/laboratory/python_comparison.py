@@ -57,12 +57,14 @@ class ComparisonResult:
     verdict: str
     #: The sentences with which the report of `ab` begins.
     summary: str
-    #: For each candidate, baseline and metric: `arm`, `baseline_arm`, and the fields of `effects` in the JSON of `ab`.
+    #: A dictionary for each candidate, baseline and metric: `arm`, `baseline_arm`, and the JSON report's `effects`
+    #: fields.
     rows: list[dict[str, Any]]
-    #: For each run: `arm`, `seed`, and each metric.
+    #: A dictionary for each run, with `arm`, `seed` and all metrics.
     runs: list[dict[str, Any]]
+    #: The notes below the table of `ab`.
     notes: tuple[str, ...]
-    #: The lines with which the report of `ab` ends: how to run the winner on a stack, a manifest or an inventory.
+    #: The last lines of the report of `ab`, which say how to deploy the winner.
     winner: tuple[str, ...] = ()
 
     def __repr__(self) -> str:

@@ -135,7 +135,7 @@ from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView
 
 __all__ = [  # noqa: RUF022, grouped by reader
-    # For the plain form.
+    # For the object API.
     "NodeView",
     "PlainCluster",
     "ServiceName",
@@ -248,7 +248,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "format_term",
     "parse_switch",
     "parse_term",
-    # For queues, and for models of jobs.
+    # For queues and job models.
     "UNKNOWN_RUN_TIME",
     "JobNode",
     "JobPeriod",
@@ -257,7 +257,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "QueuedJob",
     "ResourceAmounts",
     "Turn",
-    # The search by moves and swaps; provisional
+    # For local search (provisional).
     "DomainRule",
     "LocalSearch",
     "SearchProblem",

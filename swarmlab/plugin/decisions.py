@@ -9,13 +9,15 @@ from msgspec import field
 
 from swarmlab import api
 
-#: Amounts (nano-CPUs, bytes, units) and indices.
+#: Array of `int64`, for amounts (nano-CPUs, bytes, units) and indices.
 Ints = npt.NDArray[np.int64]
-#: Numbers of tasks or failures, and codes.
+#: Array of `int32`, for counts and codes.
 Counts = npt.NDArray[np.int32]
+#: Array of booleans, also called a mask.
 Flags = npt.NDArray[np.bool_]
+#: Array of `float64`.
 Floats = npt.NDArray[np.float64]
-#: Python strings.
+#: Array of Python strings.
 Texts = npt.NDArray[np.object_]
 
 
@@ -29,7 +31,7 @@ def read_only(array: _Array) -> _Array:
     return array
 
 
-#: Value of `Term.service` for the group's own service.
+#: `"self"`, the value of `Term.service` for the group's own service.
 OWN = "self"
 
 
@@ -45,9 +47,9 @@ ScoreKind = Literal["", "tasks", "nodes", "choices", "pod"]
 class Refusals(api.Value, frozen=True, eq=False):
     """Nodes that must not run tasks of a group, for one reason."""
 
-    #: True: refused. One entry per node.
+    #: True for each rejected node.
     mask: Flags
-    #: Text that continues "insufficient ...": stored, counted and shown to users.
+    #: Reason that is shown to users.
     reason: str
     #: Amount that one task needs, per node, in `unit`.
     need: Ints | None = None
@@ -55,37 +57,35 @@ class Refusals(api.Value, frozen=True, eq=False):
     have: Ints | None = None
     #: Unit of `need` and `have`: "nano-CPUs", "bytes", "gpu".
     unit: str = ""
-    #: Filter or plugin that refused; set by the host.
+    #: Name of the filter or plugin; set by swarmlab.
     plugin: str = ""
-    #: Set by the host.
+    #: Category of the refusal; set by swarmlab. Since plugin API 1.2.
     kind: RefusalKind = ""
-    #: Time alone may end the refusal, so the filter is called again while tasks wait. Since plugin API 1.2.
+    #: Whether time alone may end the refusal, so that pending tasks are retried. Since plugin API 1.2.
     is_timed: bool = False
 
     @property
     def is_fixed(self) -> bool:
-        """Whether the nodes stay refused, whichever tasks move."""
+        """Whether no move can end the refusal, as for the kinds `unready` and `node`."""
         return self.kind in ("unready", "node")
 
 
 class Limit(api.Value, frozen=True, eq=False):
-    """Limit on the further tasks of a group in each place, that is on a set of nodes together.
+    """Limit on the additional tasks of a group in each set of nodes, such as a rack or the whole cluster."""
 
-    A place is the set of nodes with the same number in `places`. If all nodes share one place, the limit is
-    cluster-wide.
-    """
-
-    #: Place of each node: 0 to len(room) - 1.
+    #: For each node, the index of its set in `room`.
     places: Ints | Counts
-    #: Further tasks of the group that each place accepts; 0 or less: none.
+    #: Number of additional tasks that each set accepts; none if it is 0 or less.
     room: Ints
-    #: Why a full place accepts no more tasks; as in `Refusals`.
+    #: Reason that is shown to users for the nodes of a full set.
     reason: str
-    #: Amount that one task needs, and amount that each place has left, in `unit`.
+    #: Amount that one task needs, in `unit`.
     need: int | None = None
+    #: Amount that each set has left, in `unit`.
     have: Ints | None = None
+    #: Unit of `need` and `have`.
     unit: str = ""
-    #: Plugin that set the limit; set by the host.
+    #: Name of the plugin; set by swarmlab.
     plugin: str = ""
 
 
@@ -96,11 +96,12 @@ class Scores(api.Value, frozen=True, eq=False):
     values: Floats
     #: Factor of these scores in the weighted sum; >= 0.
     weight: float = 1.0
-    #: Plugin or strategy that scored; set by the host.
+    #: Name of the plugin or strategy; set by swarmlab.
     plugin: str = ""
-    #: Set by the host.
+    #: Source, set by swarmlab: `tasks`, `nodes` or `choices` for an affinity term, `pod` for pod preferences, or else
+    #: empty. Since plugin API 1.2.
     kind: ScoreKind = ""
-    #: The best node gets the task, and the strategy only breaks ties. Since plugin API 1.2.
+    #: Whether the score takes precedence, so that the strategy only breaks ties. Since plugin API 1.2.
     decides: bool = False
 
 
@@ -116,24 +117,22 @@ class Term(api.Value, frozen=True, kw_only=True):
     label: tuple[str, str] = ("", "")
     #: Constraint expression: "node.labels.dc == 1".
     node: str = ""
-    #: True: keep apart from these tasks. False: stay with them. No effect on a `node` expression, which has an
-    #: operator.
+    #: True for anti-affinity, false for affinity. It has no effect on a `node` expression.
     avoid: bool
     #: Key of constraints whose values are the topology domains. The default makes each node a domain.
     domain: str = "node.id"
-    #: Hard terms refuse nodes; weighted terms score them.
+    #: True for a required term, which rejects nodes; false for a preferred (soft) term, which scores them.
     hard: bool = True
-    #: Weight of the score of a weighted term.
+    #: Weight of a soft term's score.
     weight: float = 1.0
     #: Also apply the term to the other services when their tasks are placed.
     symmetric: bool = True
     #: With `avoid`: maximum number of these tasks in one domain, including the group's own if the term is about them.
     #: 0: none, apart from the task itself.
     most: int = 0
-    #: Second and further choices, best first. A hard term uses the first choice that has room; if none holds, the node
-    #: is refused.
+    #: Fallback choices, best first. A hard term uses the first with free capacity, and rejects nodes that match none.
     otherwise: tuple["Term", ...] = ()
-    #: For a weighted term, as `Scores.decides`. Since plugin API 1.2.
+    #: Whether a soft term takes precedence over the strategy. Since plugin API 1.2.
     decides: bool = False
     #: Name of the service that has the term; empty: each one for which the hook returns it. Since plugin API 1.2.
     owner: str = ""
@@ -149,6 +148,7 @@ class ResolvedTerm(api.Value, frozen=True):
 
     #: Plugin that returned the term.
     plugin: str
+    #: The term as the plugin returned it.
     term: Term
     #: Service that has the term: the group's own, or another one with a symmetric term about the group.
     owner: api.ServiceId
@@ -166,20 +166,21 @@ class ResolvedTerm(api.Value, frozen=True):
 class Terms(api.Value, frozen=True):
     """Affinity terms that one plugin returns for a group."""
 
+    #: The `Term` objects.
     terms: tuple[Term, ...] = ()
 
 
 class Placement(api.Value, frozen=True, eq=False):
-    """Numbers of tasks of one group for some nodes."""
+    """The part of a `Plan` that says how many tasks of one group go to each node."""
 
-    #: `Group.id`.
+    #: Id of the group.
     group: str
     #: Indices into the node table, ascending, each once.
     nodes: Ints
     #: Tasks for each of `nodes`, all >= 1.
     counts: Ints
-    #: {family: for each task, node by node, the rows of `NodeTable.devices_free` that it takes}, if the strategy
-    #: selects devices. For other families each task takes the devices with the least sufficient room.
+    #: Optional {family: for each task, in node order, its rows of `nodes.devices_free`}. By default, a task gets the
+    #: fullest devices on which it fits.
     devices: Mapping[str, tuple[tuple[int, ...], ...]] = field(default_factory=dict)
 
     @classmethod
@@ -206,7 +207,7 @@ NOT_SEARCHED = "not searched"
 
 
 class Proof(api.Value, frozen=True, kw_only=True):
-    """Proof of how close a plan is to the best one, for the deciding goal.
+    """How close a plan is to the optimum.
 
     Goals are minimised one after the other. The deciding goal is the first one for which the search improved the start,
     or could not prove its result; else the last one.
@@ -239,18 +240,20 @@ class Proof(api.Value, frozen=True, kw_only=True):
 class PendingEvaluation(NamedTuple):
     """An evaluation that runs in the background."""
 
+    #: Returns whether the evaluation has finished.
     done: Callable[[], bool]
     #: Returns the result, once `done` returns True.
     proof: Callable[[], Proof | None]
 
 
 class Plan(api.Value, frozen=True, eq=False):
-    """Placements for one view. They apply in order: later ones use the room that earlier ones leave."""
+    """The result of `Strategy.place`: placements that are applied in order."""
 
+    #: `Placement` objects. Later ones use the capacity that earlier ones leave.
     placements: tuple[Placement, ...] = ()
-    #: Set by strategies that can prove how good the plan is.
+    #: Optional `Proof` of the plan's quality, which `explain` shows.
     proof: Proof | None = None
-    #: If tasks still wait at this instant, call the strategy again. It holds until the next round. Provisional.
+    #: Time at which to call the strategy again if tasks are still pending. Valid until the next round. Provisional.
     retry_at: int | float | None = None
 
 
@@ -266,13 +269,13 @@ class DeferredGroups(api.Value, frozen=True):
 class Trigger(api.Value, frozen=True):
     """Reason for a rebalance."""
 
-    #: "join": nodes accept tasks for the first time; "return": they accept tasks again; "labels": node labels, service
-    #: labels or placement specs changed; "capacity": resources of nodes changed; "drift": only tasks changed;
-    #: "schedule": the interval ended; "manual": a user requested it; "repair": return only moves that end a violation.
+    #: `join` or `return` of nodes; `labels` (labels or placement rules changed); `capacity` (node resources changed);
+    #: `drift` (only tasks changed); `schedule` (periodic); `manual`; or `repair` (return only moves that fix a
+    #: violation).
     kind: str
-    #: Nodes that changed; empty: all.
+    #: Ids of the nodes that changed; empty means all.
     nodes: tuple[api.NodeId, ...] = ()
-    #: {service: its waiting tasks}. If there are any, return only moves that make room for as many of them as possible.
+    #: {service: number of pending tasks}. If it is not empty, return only moves that free capacity for these tasks.
     waiting: Mapping[api.ServiceId, int] = field(default_factory=dict)
 
 
@@ -282,16 +285,21 @@ class Move(api.Value, frozen=True):
     A strategy sets the fields up to `cost`. The rebalancer adds the others, from its plan to the result.
     """
 
+    #: Id of the task to move.
     task: api.TaskId
+    #: Id of the target node.
     to: api.NodeId
+    #: Reason that is shown to users.
     reason: str
     #: Share of the plan's imbalance that this move removes, >= 0; 0 if it removes none by itself.
     gain: float = 0.0
     #: Share of all running tasks that the move restarts, weighted by the strategy, >= 0.
     cost: float = 0.0
-    #: The service and slot of `task`, and its node.
+    #: Service of the task.
     service: api.ServiceId = api.ServiceId("")
+    #: Slot of the task.
     slot: int = 0
+    #: Node that the task leaves.
     source: api.NodeId = api.NodeId("")
     #: Moves of one round fit together. Those of the next one use the room that they make.
     round: int = 1
@@ -311,24 +319,29 @@ class Move(api.Value, frozen=True):
 class UnmovedService(api.Value, frozen=True):
     """An unbalanced service that the plan does not move, with the reason."""
 
+    #: Service id.
     service: api.ServiceId
+    #: Reason that is shown to users.
     reason: str
 
 
 class Moves(api.Value, frozen=True, kw_only=True):
     """A plan of moves, with its costs and benefits."""
 
+    #: The `Move` objects.
     moves: tuple[Move, ...] = ()
+    #: An `UnmovedService` for each service that stays unbalanced.
     kept: tuple[UnmovedService, ...] = ()
-    #: Optional, and only shown to users. In the strategy's own unit, >= 0; not comparable between strategies.
+    #: Optional imbalance before the moves, >= 0, in the strategy's own unit. It is only displayed.
     imbalance_before: float = 0.0
+    #: Optional imbalance after the moves.
     imbalance_after: float = 0.0
-    #: Lower bound on the moves of any plan that makes each service as level; 0 if nothing is proven.
+    #: Lower bound on the moves of any plan that spreads each service as evenly; 0 if nothing is proven.
     bound: int = 0
-    #: Set by strategies that can prove how good the plan is.
+    #: Optional `Proof` of the plan's quality, which `explain` shows.
     proof: Proof | None = None
-    #: If above 0, the strategy is still planning: call it again after this duration for a better plan. Automatic
-    #: moves wait for that plan. For regular calls, set `rebalance_every` instead.
+    #: If above 0, the moves are a draft: you are called again after this duration, and automatic plans wait for a
+    #: result without `again`. For periodic calls, set `rebalance_every` instead.
     again: api.Duration = api.Duration(0)
 
 
@@ -337,11 +350,17 @@ class Decision(api.Value, frozen=True, kw_only=True):
 
     #: Version of the view that the decision is based on.
     version: int
+    #: Time of the decision.
     at: api.Instant
+    #: Name of the strategy.
     strategy: str
+    #: Id of the group.
     group: str
+    #: Service id; empty for tasks without a service.
     service: api.ServiceId = api.ServiceId("")
+    #: Full service name.
     service_name: str = ""
+    #: Version of the service spec.
     spec_version: int = 0
     #: (task, node), by task id.
     placed: tuple[tuple[api.TaskId, api.NodeId], ...] = ()

@@ -10,8 +10,9 @@ from swarmlab import api
 class Reservation(api.Value, frozen=True):
     """Resources that one task reserves on its node. Limits reserve nothing."""
 
-    #: 1e9 is one core.
+    #: CPU in billionths of a core.
     nano_cpus: int = 0
+    #: Memory in bytes.
     memory_bytes: int = 0
     #: {kind: units} of counted and named generic resources.
     generic: Mapping[str, int] = field(default_factory=dict)
@@ -38,22 +39,25 @@ class Group(api.Value, frozen=True, kw_only=True):
     filters need from `spec`.
     """
 
-    #: Unique in a view: "<service id>@<spec version>", or "one-off:<first task id>".
+    #: Unique within a view: `SERVICE_ID@SPEC_VERSION`, or `one-off:FIRST_TASK_ID`.
     id: str
-    #: Empty for tasks without a service.
+    #: Service id; empty for tasks without a service.
     service: api.ServiceId = api.ServiceId("")
+    #: Full service name, including the stack.
     service_name: str = ""
     #: Labels of the service.
     labels: Mapping[str, str] = field(default_factory=dict)
+    #: `TaskSpec` of the tasks.
     spec: api.TaskSpec = api.TaskSpec()
     #: Version of the service spec that the tasks were created from; 0 without a service.
     spec_version: int = 0
     #: Number of tasks to place.
     count: int = 1
+    #: `Reservation` of one task.
     reservation: Reservation = Reservation()
-    #: Expressions such as "node.labels.zone == a"; all must hold.
+    #: Placement constraints such as `node.labels.zone == a`, all of which must be met.
     constraints: tuple[str, ...] = ()
-    #: Descriptors to spread over, outermost first: "node.labels.zone".
+    #: Placement preferences such as `node.labels.zone`, outermost first.
     preferences: tuple[str, ...] = ()
     #: Accepted (os, architecture) pairs; an empty string accepts any value, and no pair accepts every platform.
     platforms: tuple[tuple[str, str], ...] = ()
@@ -63,15 +67,15 @@ class Group(api.Value, frozen=True, kw_only=True):
     host_ports: tuple[tuple[str, int], ...] = ()
     #: (type, name) pairs of drivers that the node needs: ("Network", "weave").
     drivers: tuple[tuple[str, str], ...] = ()
-    #: Higher priorities are placed first. It is the label `swarmlab.priority` of the service, or the priority of the
-    #: job of tasks without a service; 0 if there is none.
+    #: The label `swarmlab.priority` of the service, or the priority of the job; by default 0. Higher is placed first.
     priority: int = 0
     #: Name of the job of the tasks; empty if they have none. The groups of a job are placed whole or not at all.
     job: str = ""
-    #: User and queue of the job; empty if unknown.
+    #: User of the job; empty if unknown.
     user: str = ""
+    #: Queue of the job; empty if unknown.
     queue: str = ""
-    #: When its oldest task was created, and so began to wait; 0 if the tasks do not exist, as in `group_of`.
+    #: Creation time of its oldest task; 0 for hypothetical tasks, as from `view.group_of`.
     arrived: api.Instant = api.Instant(0)
 
     @property

@@ -1,17 +1,11 @@
-"""Hook specifications of plugins, for pluggy.
+"""Hook specifications, for pluggy.
 
-An implementation may leave out any argument that it does not need:
+An implementation declares only the arguments that it needs, and returns None if it does not apply. The signatures here
+are those of the vectorized API. An implementation that takes `task`, `node`, `service` or `cluster` uses the object
+API; `hosting.plain_form` lists its arguments. The manual's hook tables are generated from these docstrings.
 
-    group     Equal tasks to place; `group.reservation` is in nano-CPUs and bytes, integers.
-    nodes     All n nodes sorted by id, as columns of length n; free amounts include this batch's earlier placements.
-    view      View of the cluster; the whole batch has the same `view.version`.
-    options   {"plugin.option": value}
-
-These are the forms over columns. An implementation that takes `task`, `node`, `service` or `cluster` is in the plain
-form; see `hosting.plain_form`.
-
-No exception is expected. Any becomes PluginError(plugin, hook): a simulated run fails; a live cluster reports it and
-continues without this plugin's result.
+Any exception becomes PluginError(plugin, hook): a simulation fails, while a live cluster reports it and continues
+without this plugin's result.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,51 +26,54 @@ from swarmlab.plugin.views import ClusterView
 
 
 class Option(api.Value, frozen=True):
-    """An option of a plugin; users write it as "plugin.name"."""
+    """A plugin option, `Option(name, default, help)`, which users set with `--set PLUGIN.NAME=VALUE`."""
 
+    #: Name without the plugin's prefix.
     name: str
-    #: Its type is the type of the option: bool, int, float or str.
+    #: Default value. Its type (bool, int, float or str) is the type of the option.
     default: bool | int | float | str
-    #: One sentence.
+    #: Description in one sentence.
     help: str = ""
 
 
 hookspec = pluggy.HookspecMarker("swarmlab")
-#: Marks a function of a plugin as the implementation of the hook with its name.
+#: Decorator that marks a function as the implementation of the hook with the same name.
 hookimpl = pluggy.HookimplMarker("swarmlab")
 
 
 @hookspec
 def swarmlab_register_strategies() -> Sequence[type[Strategy]] | Mapping[str, str] | None:
-    """Return the strategy classes of this module, or {name: "module:Class"}, which is imported at first use.
+    """Return strategy classes, or `{name: "module:Class"}` for a lazy import. Called once, at load time.
 
-    Called once, when strategies are loaded. Two strategies with the same name are an error that names both sources.
+    Two strategies with the same name are an error.
     """
 
 
 @hookspec
 def swarmlab_register_plugins() -> Mapping[str, object] | None:
-    """Return the plugins of this module: {name: a module or an object with hook implementations}.
+    """Return `{name: plugin}` to offer several plugins from one package. Called once, at load time.
 
-    A text "module" or "module:object" is imported at first use. The hook is called once, when plugins are loaded. A
-    plugin is called only if the user selected it by name.
+    A plugin is a module, an object, or a string `"module"` or `"module:object"` for a lazy import. It is called only if
+    the user selects it by name.
     """
 
 
 @hookspec
 def swarmlab_add_options() -> Sequence[Option] | None:
-    """Return the options that users can set for this plugin. Called once, when the plugin is loaded."""
+    """Return an `Option(name, default, help)` for each option of the plugin. Called once, at load time."""
 
 
 @hookspec
 def swarmlab_filter(
     group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> Refusals | Sequence[Refusals] | None:
-    """Return the nodes that must not run tasks of `group`, with the reason; None to refuse no node.
+    """Reject the nodes that must not run a task. Called before each task is placed.
 
-    Return several refusals for several reasons. All of them are stored, counted, and shown to users. Called before
-    each task, with those that are left as `group.count`; once for a job, or if the plugin has `is_static = True`. All
-    plugins are called, unless the task fits on no node. Source: SwarmKit `scheduler/filter.go` (Check and Explain).
+    Object API: `True` to allow the node, or `False` to reject it. The first line of the docstring is the reason.
+
+    Vectorized API: One `Refusals` for each reason. `group.count` is the number of tasks that are still to be placed.
+
+    All filters are called, and all reasons are shown to users. The model is SwarmKit's `scheduler/filter.go`.
     """
 
 
@@ -84,34 +81,32 @@ def swarmlab_filter(
 def swarmlab_limit(
     group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> Limit | Sequence[Limit] | None:
-    """Return how many more tasks of `group` fit in each place, or in the cluster: one limit, several, or None.
+    """Limit the number of tasks on a set of nodes, such as a rack or the whole cluster. Called during placement.
 
-    A filter refuses single nodes; a limit applies to several nodes together, even if many tasks are placed at once.
-    Before the strategy runs, the room of a place is divided among its nodes: those with the fewest tasks of the service
-    get it first, or the fullest ones if the strategy packs. All limits apply.
-    Nodes of a full place are refused with the limit's reason.
+    Vectorized API: One or more `Limit` objects.
 
-    Do not call the `capacity`, `refusals` or scores of `view`: they call this hook.
+    All limits apply, even if many tasks are placed at once. Before the strategy runs, a set's allowance is divided
+    among its nodes: first those with the fewest tasks of the service, or the fullest if the strategy packs. Do not call
+    `view.capacity`, `view.refusals` or `view.scores`, because they call this hook.
     """
 
 
 @hookspec
 def swarmlab_gang(group: Group, options: Mapping[str, Any]) -> str | None:
-    """Return the name of the gang of `group`, which services may share; "" or None: no gang.
+    """Return the name of the group's gang, for gang scheduling: its pending tasks are placed all or none.
 
-    The pending tasks of a gang are placed all or none. Called for pending groups, and for services, because a gang
-    waits until all tasks of its replicated services exist. So the result must depend on `group` and `options` only. The
-    first plugin that returns a name decides.
+    Several services may share a name, and an empty name means no gang. The result must depend only on `group` and
+    `options`. The hook is also called for services, because a gang waits until all tasks of its replicated services
+    exist.
     """
 
 
 @hookspec
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
-    """Start, reserve for and preempt jobs; the strategy places those that start.
+    """Implement a job queue: start jobs, preempt them, and make reservations.
 
-    A plugin with this hook is a queue, and a cluster has at most one. It is called while jobs wait: after arrivals,
-    ends, changes of nodes, and its timers; also while elastic jobs run.
-    A package registers the queue NAME as the plugin "queue-NAME".
+    A cluster has at most one queue. While jobs are pending or elastic jobs run, it is called after arrivals,
+    completions, node changes and its own timers. A package registers the queue NAME as the plugin `queue-NAME`.
     """
 
 
@@ -119,19 +114,19 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 def swarmlab_power(
     power: NodePower, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> PowerPlan | None:
-    """Return the machines to switch on and off; None: no change.
+    """Return a `PowerPlan` that switches simulated nodes on and off, for node autoscaling.
 
-    Called only in simulations: at the start, after the changes of each instant, and at `retry_at` of the last result.
-    A run has at most one plugin with this hook, which may be its queue.
+    It is called at the start of a simulation, after the changes of each instant, and at the last result's `retry_at`.
+    Only one plugin may implement it, which may be the queue.
     """
 
 
 @hookspec
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
-    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: no opinion.
+    """Return the speed of a simulated job on its nodes. At 0.5, it runs twice as long as in the workload.
 
-    Called only in simulations: at each start and resize, and to estimate an elastic job at other sizes. The speeds of
-    several plugins are multiplied. Without any, the speed is `job.size / job.count`.
+    It is called at each start and resize, and to estimate an elastic job at other sizes. The speeds of several plugins
+    are multiplied. The default is `job.size / job.count`.
     """
 
 
@@ -143,27 +138,33 @@ def swarmlab_metrics(
     node_periods: Sequence[NodePeriod],
     view: ClusterView,
 ) -> Mapping[str, float] | None:
-    """Return further metrics of a run, {name: value}.
+    """Return custom metrics of a whole run as `{name: value}`. Called at the end of a simulation.
 
-    Called once at the end of a simulation. `node_periods` need machines with a boot time or watts. `view` is the
-    cluster at the end, since plugin API 1.1. A name must differ from those of all other metrics.
+    Names must differ from those of all other metrics. `node_periods` needs nodes with a boot time or a power draw.
+    `view` is the final cluster, and needs API 1.1.
     """
 
 
 @hookspec
 def swarmlab_measure(view: ClusterView, nodes: NodeTable, options: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """Return numbers about the present cluster: {name: (value, "lower" or "higher")}. Since plugin API 1.1.
+    """Return custom metrics of the current cluster state. Called for each sample or scrape. Since plugin API 1.1.
 
-    The word is the better direction; a plain number has none. Leave out a name while it has no value. A simulation
-    calls the hook with each of its samples, and reports the means. A live cluster and its shadows export gauges.
+    Object API: `{"name": (value, "lower")}`, or `"higher"` if higher is better.
+
+    Vectorized API: `{"name": (value, "lower")}`, or `"higher"` if higher is better.
+
+    A bare number has no direction. Omit a name while it has no value. A simulation reports the means, and a live
+    cluster and its shadows export gauges.
     """
 
 
 @hookspec
 def swarmlab_score(group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]) -> Scores | None:
-    """Return the score of each node for the next task of `group`, and a weight; None: no opinion.
+    """Score the nodes for a task; higher is better. Called before each task is placed.
 
-    Scores are floats in [0.0, 1.0] unless they decide; higher is better. The host adds up the weighted scores.
+    Object API: A number or a tuple of numbers, which takes precedence over the strategy. `None` counts as 0.
+
+    Vectorized API: `Scores`. The weighted scores of all plugins are summed.
     """
 
 
@@ -171,31 +172,38 @@ def swarmlab_score(group: Group, nodes: NodeTable, view: ClusterView, options: M
 def swarmlab_cost(
     contents: NodeContents, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> Floats | None:
-    """Return the cost of each candidate in `contents`, a node with what it would hold. Since plugin API 1.1.
+    """Define a cost function for `optimal` and `optimal-moves` to minimize. Since plugin API 1.1.
 
-    `optimal` and `optimal-moves` minimise the sum over all nodes and plugins, which is the metric `goal_cost`.
-    A search calls it thousands of times. A cost must depend only on its candidate and on fixed facts, such as labels:
-    the tasks and free amounts in `nodes` and `view` are not those of the candidates.
+    Object API: The cost of the node with its proposed tasks.
+
+    Vectorized API: An array with the cost of each candidate in `contents`. `nodes` and `view` do not reflect the
+    candidates.
+
+    The sum over all nodes and plugins is the metric `goal_cost`. A search calls the hook thousands of times. A cost
+    must depend only on the node's proposed tasks and on fixed facts, such as labels.
     """
 
 
 @hookspec
 def swarmlab_usage(now: api.Instant, options: Mapping[str, Any]) -> Samples | None:
-    """Return the measured usage of nodes, and of tasks of services, in the last minutes; None: no data.
+    """Return `Samples` of measured CPU and memory usage. Called when a decision needs them, at most once a second.
 
-    Called before decisions that need it, at most once a second. It may read a local file, but must not wait for a
-    network, because the decision waits for it. Return the samples of the window that strategies use, five minutes by
-    default, and the interval between samples. Samples after `now` are ignored. The host combines those of several
-    plugins. They replace the samples of workers and of a workload.
+    The hook blocks the decision, so it may read a local file but must not wait for the network. Cover the window that
+    strategies use, five minutes by default; samples after `now` are ignored. The samples of all plugins are combined,
+    and replace those from workers or a workload.
     """
 
 
 @hookspec
 def swarmlab_affinity(group: Group, view: ClusterView, options: Mapping[str, Any]) -> Terms | None:
-    """Return the affinity terms of `group`: which tasks it stays with or avoids, and which nodes it uses.
+    """Return the affinity and anti-affinity terms of a service. Called during placement.
 
-    Hard terms refuse nodes, weighted ones score them. Called for the group to place, and, for symmetric terms, for the
-    running services. So the result must depend on `group` and `options` only, never on the nodes of tasks.
+    Object API: One or more terms, such as `apart("web", "db")` or `together("web", "cache", by="zone", hard=False)`.
+
+    Vectorized API: `Terms`, a tuple of `Term` objects. `parse_term` creates a term from its label syntax.
+
+    Hard terms reject nodes, and soft terms score them. Because terms are symmetric, the hook is also called for running
+    services. The result must depend only on the service or group and on `options`, never on where tasks run.
     """
 
 
@@ -203,14 +211,17 @@ def swarmlab_affinity(group: Group, view: ClusterView, options: Mapping[str, Any
 def swarmlab_rebalance(
     view: ClusterView, trigger: Trigger, nodes: NodeTable, options: Mapping[str, Any]
 ) -> Moves | Move | Iterable[Move] | None:
-    """Return or yield moves of running tasks to other nodes; None: no move. Since plugin API 1.1.
+    """Move running tasks to other nodes. Called for each plan of the rebalancer. Since plugin API 1.1.
 
-    Called for each plan of the rebalancer, after `Strategy.rebalance` and under the same guards. `view` includes the
-    accepted moves of the strategy and of earlier plugins. A plugin with `rebalance_every = 10 * MINUTE` in its module
-    or class is also called at this interval.
+    Object API: One or more `task.move_to(node)`. After each `yield`, the nodes reflect that move.
+
+    Vectorized API: One or more `Move(task, to, reason)`, returned or yielded, or a `Moves` object.
+
+    It runs after `Strategy.rebalance`, under the same guards. Set `rebalance_every` in the plugin's module or class for
+    periodic calls.
     """
 
 
 @hookspec
 def swarmlab_observe(decision: Decision, options: Mapping[str, Any]) -> None:
-    """Receive a decision about one group after its commit. A fault is reported and changes no decision."""
+    """Receive a `Decision` after it is committed. An error in this hook is reported, and changes no decision."""

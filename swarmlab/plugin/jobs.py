@@ -15,13 +15,16 @@ UNKNOWN_RUN_TIME = api.Duration(100 * 365 * 24 * api.HOUR)
 class ResourceAmounts(NamedTuple):
     """CPUs, bytes of memory and GPUs; or a share of each."""
 
+    #: CPU cores, or their share.
     cpus: float = 0.0
+    #: Bytes of memory, or their share.
     memory: float = 0.0
+    #: GPUs, or their share.
     gpus: float = 0.0
 
 
 class QueuedJob:
-    """A job that waits, runs or has ended. It is the same object in all turns. Set only `estimate` and `data`."""
+    """A pending, running or finished job. It is the same object in all turns. Set only `estimate` and `data`."""
 
     __slots__ = (
         "arrived",
@@ -39,23 +42,27 @@ class QueuedJob:
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a job has no"
 
-    #: Its number in the log.
+    #: Job name, such as its id in the log.
     name: str
-    #: Both are empty if unknown.
+    #: User who submitted it; empty if unknown.
     user: str
+    #: Queue (in Slurm, the partition) that it was submitted to; empty if unknown.
     queue: str
+    #: Priority; a higher number is more urgent.
     priority: int
+    #: Number of tasks. For an elastic job, it is `count` at first, and later its latest size.
     tasks: int
-    #: Of all tasks together.
+    #: `cpus`, `memory` and `gpus` of all its tasks together.
     need: ResourceAmounts
-    #: None if unknown. It grows by the cost of each preemption.
+    #: Requested run time (time limit), or `None`. It grows by the cost of each preemption.
     requested: api.Duration | None
+    #: Submission time.
     arrived: api.Instant
     #: Start of its latest reservation; None without one, and after a start.
     reserved: api.Instant | None
-    #: Its latest start; None unless it runs.
+    #: Time of its current start; `None` unless it is running.
     started: api.Instant | None
-    #: Values of the queue, which stay between turns.
+    #: Dictionary for your own values, kept between turns.
     data: dict[str, Any]
 
     def __new__(cls, state: object = None, times: object = None) -> Self:  # noqa: ARG004
@@ -64,32 +71,32 @@ class QueuedJob:
     @property
     @abstractmethod
     def details(self) -> JobDetails:
-        """All further properties of its submission."""
+        """`JobDetails` with the other properties of its submission."""
 
     @property
     @abstractmethod
     def account(self) -> str:
-        """Empty if unknown."""
+        """Account that it is charged to; empty if unknown."""
 
     @property
     @abstractmethod
     def qos(self) -> str:
-        """Its class of service; empty if unknown."""
+        """Quality of service (QOS); empty if unknown."""
 
     @property
     @abstractmethod
     def array(self) -> str:
-        """Name of its array; empty without one."""
+        """Name of its job array; empty without one."""
 
     @property
     @abstractmethod
     def eligible(self) -> api.Instant | None:
-        """When it entered the queue; None while it is held back."""
+        """Time at which it entered the queue; `None` while it is held."""
 
     @property
     @abstractmethod
     def dependents(self) -> list["QueuedJob"]:
-        """The held jobs that need it or its array."""
+        """Held jobs that depend on it or on its array."""
 
     @property
     @abstractmethod
@@ -108,32 +115,39 @@ class QueuedJob:
     @property
     @abstractmethod
     def remaining(self) -> api.Duration:
-        """Expected rest of the run. Beyond its estimate, its request counts; beyond that, as long as it is overdue."""
+        """Expected remaining run time.
+
+        Once a job exceeds its estimate, its requested time applies. A job that exceeds that by N seconds is expected to
+        run for another N seconds.
+        """
 
     @property
     @abstractmethod
     def labels(self) -> dict[str, str]:
-        """Labels of its first task in the workload, or of its service; without the one that `requested` shows."""
+        """Labels of its first task in the workload, or of its service, except the label for the requested time."""
 
     @property
     @abstractmethod
     def nodes(self) -> Ints:
-        """Ascending indexes into `Turn.nodes`: where it runs, or what is reserved for it in this turn."""
+        """Sorted indexes into `turn.nodes` of the nodes that it runs on, or that `reserve_nodes` holds for it.
+
+        A finished job has no nodes, so copy them to `job.data` if you need them later.
+        """
 
     @property
     @abstractmethod
     def size(self) -> int:
-        """Number of its tasks that run: `tasks`, or 0."""
+        """Number of running tasks: `tasks`, or 0 while it is pending."""
 
     @property
     @abstractmethod
     def min_size(self) -> int:
-        """The fewest tasks with which it can run; `tasks` unless it is elastic."""
+        """Minimum number of tasks; `tasks` unless the job is elastic."""
 
     @property
     @abstractmethod
     def max_size(self) -> int:
-        """The most tasks with which it can run; `tasks` unless it is elastic."""
+        """Maximum number of tasks; `tasks` unless the job is elastic."""
 
     @property
     @abstractmethod
@@ -142,7 +156,7 @@ class QueuedJob:
 
     @abstractmethod
     def speed(self, size: int) -> float:
-        """Return its speed at a size, if it had the cluster to itself; 1 unless it is elastic, and 0 at size 0."""
+        """Return its estimated speed at this size on an empty cluster; 1 unless it is elastic, and 0 at size 0."""
 
     @abstractmethod
     def remaining_at(self, size: int) -> api.Duration:

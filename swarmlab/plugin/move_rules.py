@@ -39,7 +39,7 @@ def is_below(source: str, folders: Iterable[str]) -> bool:
 
 
 class MoveRules:
-    """Rules for which running tasks may move. The rebalancer adds what it knows of specs, slots and its mover.
+    """Rules that decide which running tasks are movable.
 
     Strategies and the rebalancer read the same rules: `ClusterView.movable_tasks` returns what they allow.
     """
@@ -53,15 +53,16 @@ class MoveRules:
     SHARED: ClassVar[str] = "swarmlab.rebalance.shared"
     #: Service label: its tasks keep state on their node.
     STATEFUL: ClassVar[str] = "swarmlab.stateful"
-    #: Labels of services in earlier recordings of a Docker Swarm: why none of their tasks can move, and why only a
-    #: request can move them.
+    #: Service label in earlier recordings of a Docker Swarm: why none of its tasks can move.
     OBJECTION: ClassVar[str] = "swarmlab.move.objection"
+    #: Service label in such recordings: why its tasks move only on request.
     DELAY: ClassVar[str] = "swarmlab.move.delay"
     #: Kinds of the triggers that users request.
     ON_DEMAND: ClassVar[tuple[str, ...]] = ("manual", "repair")
 
-    #: Values of `ALLOW` and of `SHARED` that hold for all services.
+    #: Values of `ALLOW` that apply to all services.
     allowed: tuple[str, ...] = ()
+    #: Values of `SHARED` that apply to all services.
     shared: tuple[str, ...] = ()
     #: The trigger of the plan.
     trigger: Trigger = Trigger("manual")

@@ -86,7 +86,9 @@ def to_only_service(name: str, found: Sequence[str]) -> api.ServiceId:
 class ServiceName(str):
     """The name of a service within its stack, "web". It also equals the full name, "shop_web", and the id."""
 
+    #: Service id; empty for a task kind.
     id: api.ServiceId
+    #: Name including the stack, such as "shop_web".
     full_name: str
     _find: Callable[[api.ServiceId], object]
 

@@ -12,17 +12,19 @@ from swarmlab.plugin.nodes import NodeTable
 
 
 class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
-    """Candidates, as columns of equal length. Each is one node with all that it would hold; a node may occur often."""
+    """Candidates for a cost function, as arrays. Each is a node with its proposed tasks; nodes may repeat."""
 
     #: Index of the node in the columns of `NodeTable`.
     node: Ints
     #: Number of the tasks that keep it in use, as `NodeTable.guests`.
     tasks: Floats
-    #: Reserved nano-CPUs and bytes.
+    #: Reserved nano-CPUs.
     cpu: Floats
+    #: Reserved bytes.
     memory: Floats
     #: {name of a service: its row in `counts`}. The last row has only zeros.
     rows: Mapping[str, int]
+    #: Task counts, with a row for each service and a column for each candidate.
     counts: Counts
     #: Tasks of each row in the whole cluster, with those that are being placed.
     totals: Ints

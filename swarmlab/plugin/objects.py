@@ -1,6 +1,6 @@
 """Nodes, services and tasks as strategies and plugins see them.
 
-The fields are what the cluster stores. The other members are for the plain form, and exist since plugin API 1.2.
+The fields are what the cluster stores. Properties and methods are for the object API, and exist since plugin API 1.2.
 """
 
 # ruff: noqa: ARG002, for the methods of `ObjectReader`
@@ -96,7 +96,7 @@ def _list_job_labels(group: Group) -> dict[str, str]:
 
 
 class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
-    """A node. `NodeTable` has the same for all nodes, as columns."""
+    """A node: the `node` argument of the object API."""
 
     __shown_members__ = (
         "name, labels, role, cpus, free_cpus, memory_gib, free_memory_gib, measured_cpus, measured_memory_gib, tasks, "
@@ -105,22 +105,27 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
     _reader: ClassVar[ObjectReader] = ObjectReader()
     _at: ClassVar[int] = -1
 
+    #: Node id.
     id: api.NodeId
+    #: Hostname that the node reports.
     hostname: str = ""
-    #: Labels that users set (`node.labels.*`).
+    #: Node labels (`node.labels.*`), with string values.
     labels: Mapping[str, str] = field(default_factory=dict)
     #: Labels that the engine reports (`engine.labels.*`).
     engine_labels: Mapping[str, str] = field(default_factory=dict)
+    #: `"manager"` or `"worker"`.
     role: _Role = api.NodeRole.WORKER
+    #: Health, such as `"ready"` or `"down"`.
     state: _NodeState = api.NodeState.UNKNOWN
+    #: `"active"`, `"pause"` or `"drain"`.
     availability: _Availability = api.Availability.ACTIVE
-    #: READY and ACTIVE: accepts new tasks.
+    #: Whether the node is schedulable, that is both ready and active.
     ready: bool = False
     #: Address that the managers see, without a port.
     address: str = ""
-    #: Time since the node was created.
+    #: Nanoseconds since the node was created.
     age: api.Duration = api.Duration(0)
-    #: The node was lost three times or more within the last ten minutes.
+    #: Whether the current leader lost contact with the node at least three times in the last ten minutes.
     suspect: bool = False
 
     if TYPE_CHECKING:  # In the object API, it also equals its name.
@@ -140,6 +145,7 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
 
     @property
     def name(self) -> str:
+        """Hostname, or the id if there is none."""
         return self.hostname or self.id
 
     def label(self, key: str, default: str = "") -> str:
@@ -148,70 +154,77 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
 
     @property
     def cpus(self) -> float:
-        """Cores."""
+        """CPU capacity in cores."""
         return self._reader.cpus[self._at]
 
     @property
     def free_cpus(self) -> float:
-        """Cores that are not reserved."""
+        """Unreserved cores."""
         return self._reader.free_cpus[self._at]
 
     @property
     def memory_gib(self) -> float:
+        """Memory capacity in GiB."""
         return self._reader.memory_gib[self._at]
 
     @property
     def free_memory_gib(self) -> float:
-        """GiB that are not reserved."""
+        """Unreserved memory in GiB."""
         return self._reader.free_memory_gib[self._at]
 
     @property
     def measured_cpus(self) -> float:
-        """Cores in use, as `ClusterView.usage`; without samples, the reserved ones."""
+        """CPU usage in cores: the 95th percentile over five minutes. Without samples, reservations or an estimate."""
         return self._reader.measure_node(self._at)[0] / CORE
 
     @property
     def measured_memory_gib(self) -> float:
-        """The same for memory."""
+        """Memory usage in GiB, measured like `measured_cpus`."""
         return self._reader.measure_node(self._at)[1] / GIB
 
     @property
     def tasks(self) -> "list[TaskView]":
-        """Its active tasks, also those that the running decision has placed."""
+        """Active tasks on the node, including those placed earlier in this decision."""
         return self._reader.list_tasks(self._at)
 
     def count(self, service: "str | ServiceView") -> int:
-        """Return the number of its tasks of one service."""
+        """Return the number of active tasks of one service or task kind."""
         return self._reader.count(self._at, service)
 
     def total(self, resource: str) -> float:
-        """Return its units of a generic resource, or its devices of a family such as "gpu"."""
+        """Return the capacity of a generic resource, or the number of devices of a family such as `"gpu"`."""
         return self._reader.count_total(self._at, resource)
 
     def free(self, resource: str) -> float:
-        """Return those of `total` that are not reserved."""
+        """Return the unreserved part of `total(resource)`."""
         return self._reader.count_free(self._at, resource)
 
 
 class ServiceView(api.Value, frozen=True, kw_only=True):
-    """A service."""
+    """A service: the `service` argument of the object API."""
 
     __shown_members__ = "name, labels, image, mode, replicas, cpus, memory_gib, tasks, movable_tasks"
     _reader: ClassVar[ObjectReader] = ObjectReader()
 
+    #: Service id.
     id: api.ServiceId
+    #: Service name. In the object API, it is a `ServiceName`.
     name: str = ""
+    #: Service labels, with string values.
     labels: Mapping[str, str] = field(default_factory=dict)
-    #: "replicated", "global", "replicated-job" or "global-job".
+    #: `"replicated"`, `"global"`, `"replicated-job"` or `"global-job"`.
     mode: str = "replicated"
     #: Desired number of tasks; for jobs the desired completions; 0 for the global modes.
     replicas: int = 0
+    #: Version of the current service spec.
     spec_version: int = 0
-    #: Its tasks belong to their nodes, as those of a global service or a DaemonSet, and keep none in use.
+    #: Whether its tasks are tied to their nodes, as in a global service or DaemonSet. They keep no node in use.
     is_node_bound: bool = False
-    #: Of a new task.
+    #: Container image of a new task, without a digest.
     image: str = ""
+    #: `Reservation` of a new task, in nano-CPUs and bytes.
     reservation: Reservation = Reservation()
+    #: Resource limits of a new task, in nano-CPUs and bytes; 0 means unlimited. Since swarmlab 0.8.
     limits: Reservation = Reservation()
 
     def __repr__(self) -> str:
@@ -226,22 +239,22 @@ class ServiceView(api.Value, frozen=True, kw_only=True):
 
     @property
     def memory_gib(self) -> float:
-        """GiB that one task reserves."""
+        """Memory that one task reserves, in GiB."""
         return self.reservation.memory_bytes / GIB
 
     @property
     def tasks(self) -> "list[TaskView]":
-        """Its active tasks that have a node."""
+        """Active tasks of the service."""
         return self._reader.list_replicas(self.id, only_movable=False)
 
     @property
     def movable_tasks(self) -> "list[TaskView]":
-        """Those that may move now, the newest first."""
+        """Tasks that may move now, newest first."""
         return self._reader.list_replicas(self.id, only_movable=True)
 
 
 class TaskView(api.Value, frozen=True, kw_only=True):
-    """A task that is on a node, or that is being placed."""
+    """A task that is on a node or is being placed: the `task` argument of the object API."""
 
     __shown_members__ = (
         "name, service, labels, image, cpus, memory_gib, measured_cpus, measured_memory_gib, needs(resource), "
@@ -249,47 +262,49 @@ class TaskView(api.Value, frozen=True, kw_only=True):
     )
     _reader: ClassVar[ObjectReader] = ObjectReader()
 
-    #: Empty during the decision that places it.
+    #: Task id; empty during the decision that places the task.
     id: api.TaskId
-    #: In the plain form, a `ServiceName`.
+    #: Service name (a `ServiceName`) in the object API, and service id in the vectorized API.
     service: api.ServiceId = api.ServiceId("")
-    #: 1 and up for replicated services; 0 for the global modes.
+    #: Replica number from 1; 0 for the global modes.
     slot: int = 0
+    #: Id of its node; empty while it is being placed.
     node_id: api.NodeId
+    #: Current state, such as `"running"`.
     state: _TaskState
+    #: `TaskState` that the orchestrator has requested.
     desired_state: api.TaskState
+    #: Version of the service spec that the task was created from.
     spec_version: int = 0
-    #: Time since the task was created.
+    #: `age_seconds` in nanoseconds.
     age: api.Duration = api.Duration(0)
-    #: Labels of the task itself; in the plain form, also those of its service.
+    #: Task labels, with string values. The object API includes the service's labels.
     labels: Mapping[str, str] = field(default_factory=dict)
-    #: Mounts whose data exists on its node only, also volumes that its image declares: (kind, source, target).
+    #: (kind, source, target) of each mount with node-local data, including volumes that the image declares.
     local_volumes: tuple[tuple[str, str, str], ...] = ()
-    #: A newer task of its slot replaces it, in a start-first update or a move. It runs until that one does.
+    #: Whether a newer task is replacing it, in a start-first update or a move. It runs until that task does.
     replaced: bool = False
+    #: `Reservation` in nano-CPUs and bytes.
     reservation: Reservation = Reservation()
-    #: Image of its container.
+    #: Container image, without a digest.
     image: str = ""
-    #: Time since it began to run; 0 before. The new task of a move continues the run time of the old one.
+    #: Nanoseconds that it has run, including the time before any moves.
     run_time: api.Duration = api.Duration(0)
     #: For a task without a service, the name and the labels of its kind or job. Since plugin API 1.2.
     kind: api.Annotations | None = None
-    #: Its CPU limit and its memory limit; 0: none. Since swarmlab 0.8.
+    #: Resource limits in nano-CPUs and bytes; 0 means unlimited. Since swarmlab 0.8.
     limits: Reservation = Reservation()
-    #: Time since it began to run on its node; 0 before. A move resets it. Since swarmlab 0.8.
+    #: `uptime_seconds` in nanoseconds. Since swarmlab 0.8.
     uptime: api.Duration = api.Duration(0)
 
     @property
     def active(self) -> bool:
-        """Whether the task is to stay on its node: neither finished, nor requested to stop, nor being replaced.
-
-        The numbers of tasks in `NodeTable` include exactly the active tasks.
-        """
+        """Whether the task is assigned to a node, and is not finished, stopping or being replaced."""
         return self.desired_state <= _COMPLETE and _ASSIGNED <= self.state <= _RUNNING and not self.replaced
 
     @staticmethod
     def of_group(group: Group, node: str = "") -> "TaskView":
-        """Return one of the equal tasks of a group."""
+        """Return one of the identical tasks of a `Group` of the vectorized API. This is a static method."""
         return TaskView(
             id=api.TaskId(""),
             service=group.service,
@@ -310,31 +325,31 @@ class TaskView(api.Value, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The service and the slot, "web.3". During its placement, only the service."""
+        """Service and slot, such as `"web.3"`. During placement, only the service."""
         return f"{self.service}.{self.slot}" if self.slot else self.service or self.id
 
     @property
     def cpus(self) -> float:
-        """Cores that one task reserves."""
+        """Reserved cores (in Kubernetes, the CPU request)."""
         return self.reservation.nano_cpus / CORE
 
     @property
     def memory_gib(self) -> float:
-        """GiB that one task reserves."""
+        """Reserved memory in GiB (in Kubernetes, the memory request)."""
         return self.reservation.memory_bytes / GIB
 
     @property
     def measured_cpus(self) -> float:
-        """Cores in use, as `ClusterView.task_usage`; an estimate for a new task."""
+        """CPU usage in cores, measured as for a node. For a new task, it is an estimate."""
         return self._reader.measure_task(self)[0] / CORE
 
     @property
     def measured_memory_gib(self) -> float:
-        """The same for memory."""
+        """Memory usage in GiB, measured like `measured_cpus`."""
         return self._reader.measure_task(self)[1] / GIB
 
     def needs(self, resource: str) -> float:
-        """Return what it reserves of a resource, in the unit of `NodeView.free`."""
+        """Return the reserved amount of a generic resource or of devices, in the unit of `node.free(resource)`."""
         record_name("resource", resource)
         return self.reservation.generic.get(resource) or self.reservation.devices.get(resource, 0) / 1000
 
@@ -345,32 +360,36 @@ class TaskView(api.Value, frozen=True, kw_only=True):
 
     @property
     def uptime_seconds(self) -> float:
-        """Seconds since it began to run on its node; 0 before."""
+        """Seconds since it started running on its node; 0 until then. Since swarmlab 0.8.
+
+        A move resets it, and so does a changed status report from a live worker.
+        """
         return self.uptime / api.SECOND
 
     @property
     def limit_cpus(self) -> float:
-        """Its CPU limit in cores; 0 if it has none."""
+        """CPU limit in cores, or 0 without one. The limits of Kubernetes pods are not read. Since swarmlab 0.8."""
         return self.limits.nano_cpus / CORE
 
     @property
     def limit_memory_gib(self) -> float:
-        """Its memory limit in GiB; 0 if it has none."""
+        """Memory limit in GiB, or 0 as for `limit_cpus`. Since swarmlab 0.8."""
         return self.limits.memory_bytes / GIB
 
     @property
     def node(self) -> NodeView:
+        """Node that the task is assigned to. Raises AttributeError for the task that is being placed."""
         if not self.node_id:
             raise AttributeError("the task has no node yet; the argument `node` is one that it may get")
         return self._reader.find_node(self)
 
     @property
     def targets(self) -> list[NodeView]:
-        """The nodes that it may move to now; none if it must stay."""
+        """Nodes that the task may move to now; empty if it is not movable."""
         return self._reader.find_targets(self)
 
     def move_to(self, node: NodeView | str, reason: str = "") -> Move:
-        """Return its move to a node, for a hook to return or yield."""
+        """Return a `Move` to that node, for a hook to return or yield."""
         if not isinstance(node, NodeView | str):
             raise TypeError(f"move_to got {node!r:.60}, wanted: a node, such as one of task.targets")
         name, target = (node.name, node.id) if isinstance(node, NodeView) else (node, api.NodeId(node))

@@ -21,7 +21,7 @@ _ONE = read_only(np.ones(1, np.int64))
 def place_in_turn(
     groups: Sequence[Group], view: ClusterView, place_group: Callable[[Group, ClusterView], Placement | None]
 ) -> Plan:
-    """Return a plan that places one group after the other, each in the room that the earlier ones leave."""
+    """Return a plan that places the groups in order, each in the capacity that the earlier ones leave."""
     placements = []
     for group in groups:
         if group.job and view.capacity(group).sum() < group.count:

@@ -1,4 +1,4 @@
-"""The argument `cluster` of the plain form."""
+"""The `cluster` argument of the object API."""
 
 import random
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ class ClusterReader(Protocol):
 
 
 class PlainCluster:
-    """The cluster as lists of objects. Since plugin API 1.2."""
+    """The cluster as lists of objects: the `cluster` argument of the object API. Since plugin API 1.2."""
 
     __missing_member__ = "the cluster has no member"
     __shown_members__ = (
@@ -55,35 +55,36 @@ class PlainCluster:
 
     @property
     def nodes(self) -> list[NodeView]:
-        """The nodes that accept tasks, by id."""
+        """Schedulable nodes, sorted by id."""
         return self._reader.list_nodes(only_ready=True)
 
     @property
     def all_nodes(self) -> list[NodeView]:
-        """Also the nodes that are down, paused or drained."""
+        """All nodes, including those that are down, paused or drained."""
         return self._reader.list_nodes(only_ready=False)
 
     @property
     def services(self) -> list[ServiceView]:
+        """All services, sorted by id."""
         return self._reader.list_services()
 
     @property
     def tasks(self) -> list[TaskView]:
-        """The tasks of all nodes."""
+        """Active tasks of all nodes."""
         return self._reader.list_tasks()
 
     @property
     def movable_tasks(self) -> list[TaskView]:
-        """The tasks that may move now, the newest first."""
+        """Tasks that may move now, newest first."""
         return self._reader.list_movable()
 
     def node(self, name: str) -> NodeView | None:
-        """Return the node with this name or id, if it exists now."""
+        """Return the node with this name or id, or `None`."""
         record_name("node", name)
         return self._reader.find_named_node(name)
 
     def service(self, name: str) -> ServiceView | None:
-        """Return the service with this name or id, if it exists now. Raises InvalidSpec if several stacks have one."""
+        """Return the service with this name or id, or `None`. Raises InvalidSpec if the name is ambiguous."""
         if isinstance(name, ServiceName) and not name.id:
             return cast("ServiceView", name._find(name.id))  # It stands for a kind of task.
         found = self._reader.find_ids(name)
@@ -91,20 +92,20 @@ class PlainCluster:
 
     @property
     def now_seconds(self) -> float:
-        """Seconds since 1970 by the clock of the cluster, which is virtual in a simulation. Since plugin API 1.3."""
+        """Current Unix time in seconds, which is virtual in a simulation. Since plugin API 1.3."""
         return self._reader.read_time() / api.SECOND
 
     @property
     def now(self) -> datetime:
-        """The same as a date, in UTC."""
+        """Current time as a `datetime` in UTC. Since plugin API 1.3."""
         return datetime.fromtimestamp(self.now_seconds, UTC)
 
     @property
     def rng(self) -> random.Random:
-        """Random generator, seeded by the run."""
+        """Seeded `random.Random`, for reproducible runs."""
         return self.view.rng
 
     @property
     def view(self) -> ClusterView:
-        """The same cluster as columns."""
+        """The same cluster as a `ClusterView` of the vectorized API."""
         return self._reader.view

@@ -3,7 +3,7 @@
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints
 
-#: Beginning of the names of the score parts that the preferences of a pod give.
+#: Name prefix of the score parts that come from pod preferences.
 POD_SCORES = "kubernetes: "
 
 
@@ -14,6 +14,7 @@ class SoftSpread(api.Value, frozen=True, eq=False, kw_only=True):
     domains: Ints | None
     #: Nodes that have the label.
     labelled: Flags
+    #: The constraint's `maxSkew`.
     max_skew: int
     #: Selected pods on each node; 0 on the nodes that do not count.
     pods: Ints
@@ -33,6 +34,7 @@ class PodPreferences(api.Value, frozen=True, eq=False, kw_only=True):
     #: (domain of each node, weight): what each placed pod of the group adds to `attraction` in its domain. The nodes in
     #: the domain 0 lack the label and get nothing.
     own_attraction: tuple[tuple[Ints, int], ...]
+    #: Soft topology spread constraints of the pod.
     spread: tuple[SoftSpread, ...]
     #: Pods of its controller, if the default spread constraints apply to it; else None.
     siblings: Ints | None
@@ -49,6 +51,7 @@ class AssumedRequests(api.Value, frozen=True, eq=False):
 
     #: Thousandths of a core.
     milli_cpus: Ints
+    #: Bytes of memory.
     memory_bytes: Ints
     #: Whether all services stand for pods. The tasks of others are not counted.
     is_complete: bool

@@ -11,45 +11,54 @@ PowerState = Literal["on", "booting", "off", "down"]
 
 
 class NodePower(api.Value, frozen=True, eq=False, kw_only=True):
-    """Further columns of the node table, for `swarmlab_power`. Times are nanoseconds."""
+    """Power states of the nodes: the `power` argument of `swarmlab_power`. Times are nanoseconds."""
 
+    #: Current time.
     now: api.Instant
-    #: Number of tasks without a node.
+    #: Number of pending tasks.
     waiting: int
-    #: A machine that has failed is in none of these three states.
+    #: Whether each node is powered on. For a failed node, `on`, `booting` and `off` are all false.
     on: Flags
+    #: Whether each node is booting.
     booting: Flags
+    #: Whether each node is powered off.
     off: Flags
-    #: It can be switched off: it is on, has a boot time, and has no tasks but those that belong to it.
+    #: Whether each node can be powered off: it is on, has a boot time, and runs only node-bound tasks.
     idle: Flags
-    #: `now` for a node that is not idle.
+    #: Time at which each node became idle; `now` if it is not idle.
     idle_since: Ints
-    #: It is idle, boots or is off, and waiting tasks would fill it, in this order of states after the nodes in use.
-    #: So is the target of a move.
+    #: Whether pending tasks or a move need each node; false for nodes in use. Idle nodes are chosen first, then booting
+    #: ones, then those that are off.
     needed: Flags
-    #: -1 for a machine without one, which stays on.
+    #: Boot time of each node; -1 if it has none, and therefore stays on.
     boot_time: Ints
 
 
 class PowerPlan(api.Value, frozen=True, eq=False, kw_only=True):
     """Result of `swarmlab_power`. Nodes are a mask over the node table, or indexes into it."""
 
-    #: Those that are off begin to boot.
+    #: Nodes to boot, as a mask or as indexes.
     on: Any = ()
-    #: Those that are on must be idle. A boot is aborted.
+    #: Nodes to power off immediately, even while they boot. Naming a node that is on but not idle is an error.
     off: Any = ()
-    #: Instant of the next call, unless the cluster changes before.
+    #: Time of the next call, unless the cluster changes earlier. Each plan replaces the previous time.
     retry_at: int | float | None = None
 
 
 class NodePeriod(NamedTuple):
     """Time in which a machine keeps its state and its load. Times count from the start of the run."""
 
+    #: Node name.
     node: str
+    #: Node labels.
     labels: Mapping[str, str]
+    #: `"on"`, `"booting"`, `"off"`, or `"down"` if the node has failed or not yet joined.
     state: PowerState
-    #: Reserved by its tasks; 0 unless it is on. In a workload with usage, `cpus` is the mean that they used.
+    #: Reserved cores, or the mean usage if the workload has usage; 0 unless the node is on.
     cpus: float
+    #: Reserved GPUs; 0 unless the node is on.
     gpus: float
+    #: Start of the period.
     start_seconds: float
+    #: End of the period.
     end_seconds: float

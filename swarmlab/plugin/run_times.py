@@ -11,7 +11,7 @@ from swarmlab.plugin.groups import Reservation
 
 #: Label of a service: the expected run time of one task, such as "10m".
 RUN_TIME_LABEL = "swarmlab.runtime"
-#: First second of each age class: 0, 1, 2, 4 ... The last class begins after 194 days and has no end.
+#: Lower bounds of the age buckets in seconds: 0, 1, 2, 4 and so on. The last begins after 194 days and has no end.
 AGE_CLASSES: tuple[int, ...] = (0, *(2**power for power in range(25)))
 _NONE = (0.0,) * len(AGE_CLASSES)
 
@@ -25,11 +25,11 @@ class RunTimes(api.Value, frozen=True, kw_only=True):
 
     #: Name of the service; empty in the run times of a size.
     service: str = ""
-    #: The size; of a service, that of its latest task.
+    #: Task size; for a service, that of its latest task.
     reservation: Reservation = Reservation()
-    #: Tasks that ended at this age. Tasks that were lost with their node, or drained from it, did not end.
+    #: Number of tasks that finished in each age bucket, without those that were lost with their node or drained.
     ended: tuple[float, ...] = _NONE
-    #: Time that all tasks ran at this age, also the lost ones.
+    #: Total time that tasks ran in each age bucket, including lost and drained tasks.
     seconds: tuple[float, ...] = _NONE
     #: When the latest task was counted.
     updated_at: api.Instant = api.Instant(0)
@@ -38,11 +38,13 @@ class RunTimes(api.Value, frozen=True, kw_only=True):
 class RunTimeHistory(api.Value, frozen=True, kw_only=True):
     """Run times that a cluster has counted. Each task counts for its size, and for its service if it has one."""
 
+    #: `RunTimes` of each task size.
     sizes: tuple[RunTimes, ...] = ()
-    #: {name: run times}. They outlast the service, so the next service of that name has them.
+    #: {service name: `RunTimes`}. A later service with the same name inherits them.
     services: Mapping[str, RunTimes] = field(default_factory=dict)
-    #: All tasks that were counted, and all moves that began. These numbers are never halved.
+    #: Number of counted tasks; never halved.
     tasks: int = 0
+    #: Number of started moves; never halved.
     moves: int = 0
 
     def of_size(self, reservation: Reservation) -> RunTimes:

@@ -20,8 +20,9 @@ from swarmlab.plugin.views import ClusterView
 class RunningProblem(SearchProblem):
     """The problem of moving tasks of replicated services, one group for each. Provisional."""
 
-    #: The tasks of the problem, and the cluster without them.
+    #: The tasks of the problem.
     held: Counts
+    #: The cluster without those tasks.
     rest: ClusterView
     #: The rules of which the problem has no exact model.
     gaps: list[str] = field(default_factory=list)

@@ -23,14 +23,17 @@ class DomainRule(NamedTuple):
     form: Literal["over", "beside", "few", "square", "together"]
     #: Domain of each node; None: each node is one.
     domains: Ints | Counts | None
-    #: Indices of the groups whose tasks add to B, and to C.
+    #: Indices of the groups whose tasks add to B.
     bound: Sequence[int]
+    #: Indices of the groups whose tasks add to C.
     counted: Sequence[int]
-    #: B and C of each domain without the tasks of the problem.
+    #: B of each domain without the tasks of the problem.
     bound_base: Ints | Counts | int
+    #: C of each domain without the tasks of the problem.
     counted_base: Ints | Counts | int
     #: None: a hard rule, whose value no step may raise.
     tier: int | None = None
+    #: Factor of the cost within its tier.
     weight: float = 1.0
 
 
@@ -38,28 +41,34 @@ class DomainRule(NamedTuple):
 class SearchProblem:
     """Groups of equal tasks and the nodes for them. Matrices of tasks have a row for each node. Provisional."""
 
-    #: The tier that only breaks ties, and that of `node_cost` and `price`.
+    #: The tier that only breaks ties.
     TIES: ClassVar[int] = 0
+    #: The tier of `node_cost` and `price`.
     OBJECTIVE: ClassVar[int] = 1
 
+    #: The groups to place.
     groups: Sequence[Group]
-    #: A row for each resource: what one task of each group needs, and what each node has for all of these tasks.
+    #: What one task of each group needs, with a row for each resource.
     need: Floats
+    #: What each node has for all of these tasks, with a row for each resource.
     free: Floats
     #: Most tasks of each group on each node.
     limit: Counts
     #: Groups whose tasks stay as they are.
     frozen: Flags
+    #: Hard rules and costs per topology domain.
     rules: list[DomainRule] = field(default_factory=list)
     #: Amounts that one task of each group adds to its node, for `node_cost`.
     loads: Sequence[Floats] = ()
     #: Returns the costs of candidates from their nodes, their sums of `loads`, and a function for their tasks.
     node_cost: Callable[[Ints, Floats, Callable[[slice], Counts]], Floats] | None = None
-    #: {tier: cost of one task of each group on each node}, and {tier: factor of each group's squared tasks on a node}.
+    #: {tier: cost of one task of each group on each node}
     linear: dict[int, Floats] = field(default_factory=dict)
+    #: {tier: factor of each group's squared tasks on a node}
     squares: dict[int, Floats] = field(default_factory=dict)
-    #: Where the tasks run now, and the cost of each one that ends elsewhere.
+    #: Where the tasks run now.
     home: Counts | None = None
+    #: Cost of each task that ends up away from `home`.
     price: float = 0.0
     #: Whether a task may only go to a node with fewer tasks of its group.
     keeps_level: bool = False

@@ -12,78 +12,98 @@ SLOWEST, FASTEST = 1e-6, 1e6
 class JobNode(api.Value, frozen=True, kw_only=True):
     """Node with tasks of a job."""
 
+    #: Node name.
     name: str
-    #: As in `--cluster`, such as {"rack": "r1"}.
+    #: Node labels, such as `{"rack": "r1"}`.
     labels: Mapping[str, str]
     #: Number of the job's tasks on it.
     tasks: int
 
 
 class PlacedJob(api.Value, frozen=True, kw_only=True):
-    """Job at one of its starts."""
+    """A job with its nodes: the `job` argument of `swarmlab_speed`."""
 
+    #: Job name.
     name: str
+    #: User who submitted it.
     user: str
+    #: Queue that it was submitted to.
     queue: str
+    #: Priority; a higher number is more urgent.
     priority: int
-    #: Those of its tasks in the workload.
+    #: Labels of its tasks in the workload.
     labels: Mapping[str, str]
-    #: Sorted by name.
+    #: A `JobNode` for each of its nodes, sorted by name.
     nodes: tuple[JobNode, ...]
-    #: Number of its tasks at this start, and in the workload. They differ only for an elastic job.
+    #: Number of tasks at this start.
     size: int = 1
+    #: Number of tasks in the workload. It differs from `size` only for an elastic job.
     count: int = 1
 
 
 class JobResult(NamedTuple):
     """Result of a job: a row of `jobs.csv`. Times count from the start of the run."""
 
-    #: Its number in the log.
+    #: Job name, such as its id in the log.
     job: str
+    #: User who submitted it.
     user: str
+    #: Queue that it was submitted to.
     queue: str
+    #: Priority; a higher number is more urgent.
     priority: int
+    #: Number of tasks.
     tasks: int
-    #: Of all tasks together.
+    #: Cores of all tasks together.
     cpus: float
+    #: GPUs of all tasks together.
     gpus: float
+    #: Requested run time; None if unknown.
     requested_seconds: float | None
+    #: Submission time.
     arrival_seconds: float
     #: The first start; None if it has not started.
     start_seconds: float | None
-    #: None if it has not ended.
+    #: Completion time; None if it has not finished.
     end_seconds: float | None
-    #: How often it lost a machine and waited again.
+    #: Number of times that it lost a node and was requeued.
     restarts: int
-    #: How often the queue stopped it.
+    #: Number of times that the queue preempted it.
     preemptions: int
-    #: Running time that these stops have added: their cost, and the time since the last checkpoint.
+    #: Run time added by restarts and preemptions: their cost, and the work since the last checkpoint.
     lost_seconds: float = 0.0
     #: Its true run time in the workload, without stops and at the speed 1; None if it has no end.
     run_seconds: float | None = None
     #: Time from its arrival to its first start; None if it has not started.
     wait_seconds: float | None = None
-    #: The same on the real machine; None if the log does not have it.
+    #: Wait time on the real cluster; None if the log lacks it.
     recorded_wait_seconds: float | None = None
     #: Names of its nodes at its latest start, with spaces between them.
     nodes: str = ""
-    #: How often its size changed, and the mean number of its tasks while it ran; 0 if it has not run.
+    #: Number of resizes.
     resizes: int = 0
+    #: Mean number of tasks while it ran; 0 if it has not run.
     mean_size: float = 0.0
+    #: Account that it is charged to.
     account: str = ""
+    #: Quality of service (QOS).
     qos: str = ""
-    #: When it entered the queue; None while others or the throttle of its array hold it back.
+    #: Time at which it entered the queue; None while dependencies or its array's throttle hold it.
     eligible_seconds: float | None = None
-    #: When it left without having run; otherwise None.
+    #: Time at which it was canceled without having run; otherwise None.
     cancelled_seconds: float | None = None
 
 
 class JobPeriod(NamedTuple):
     """Time from a start of a job until it ends, stops or is resized, or the run ends: a row of `periods.csv`."""
 
+    #: Job name.
     job: str
-    #: Of the whole job, at the size of this period.
+    #: Cores of the whole job during this period.
     cpus: float
+    #: GPUs of the whole job during this period.
     gpus: float
+    #: Start of the period.
     start_seconds: float
+    #: End of the period.
     end_seconds: float

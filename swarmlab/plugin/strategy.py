@@ -27,7 +27,7 @@ from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_on_node
 from swarmlab.plugin.views import ClusterView
 
-#: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.
+#: Version of the plugin API as (major, minor). Additions raise the minor number, and breaking changes the major one.
 API: tuple[int, int] = (1, 3)
 #: Values of `Strategy.aim` that name no metric.
 AIMS = ("", "none", "spread", "pack")
@@ -54,96 +54,96 @@ class Strategy(RenamedMembers):
 
     #: Name by which users select the strategy: lower case letters, digits, "-", "_" and ".".
     name: ClassVar[str] = ""
-    #: Aim: "spread", "pack", "none" if any placement suits it, or empty if unspecified. A strategy that moves tasks is
-    #: not used with one that places them with the opposite aim: each would undo the other's decisions. `ab`
-    #: judges a candidate by its aim. Since plugin API 1.3 it can be a metric, such as "fragmentation_gpu:lower".
+    #: Objective for A/B tests: `"spread"`, `"pack"`, `"none"` (any placement is fine), or empty. From API 1.3, it can
+    #: be a metric such as `"packing:higher"`. Strategies with opposite objectives cannot be combined to place and move
+    #: tasks.
     aim: str = ""
     #: Version of the API that the strategy is written for.
     api: ClassVar[tuple[int, int]] = API
-    #: Timeout of `place` and `rebalance` in a live cluster, which decides nothing else meanwhile; 0: the host's 5 s.
+    #: Timeout of `place` and `rebalance` in a live cluster, which decides nothing else meanwhile. 0 means 5 seconds.
     deadline_seconds: ClassVar[float] = 0.0
-    #: Interval of regular calls of `rebalance`, such as `10 * MINUTE`; 0: it is called only after changes.
+    #: Interval of periodic `rebalance` calls, such as `10 * MINUTE`. With 0, only changes trigger a call. Since plugin
+    #: API 1.1.
     rebalance_every: int = 0
-    #: `place` and `score` draw no random numbers, and no call changes the result of a later one. A simulation then
-    #: leaves out the plans that must fail. Subclasses do not inherit it.
+    #: Declares that `place` and `score` use no random numbers, and that no call affects a later one. A simulation then
+    #: skips calls in which nothing fits. Not inherited.
     is_stateless: ClassVar[bool] = False
-    #: `place` takes the groups one by one in their order, places all tasks that have room, and does nothing for a job
-    #: without room, as the inherited method does. A simulation then omits such groups. Subclasses do not inherit it.
+    #: Declares that `place` handles groups in order, places every task that fits, and ignores jobs that do not, as the
+    #: default does. A simulation then omits those jobs. Not inherited.
     places_in_order: ClassVar[bool] = False
-    #: `place` has the same result for a group as for its tasks one by one. The host then calls it for each task if a
-    #: filter or score may change meanwhile. A class with its own `place` does not inherit it. Since plugin API 1.2.
+    #: Declares that `place` gives the same result for a group as for its tasks one by one. It is then called per task
+    #: if a filter or score may change. Not inherited if you override `place`. Since plugin API 1.2.
     places_singly: ClassVar[bool] = True
-    #: The `score` of a node depends neither on the tasks of other nodes nor on earlier calls. It is then called once
-    #: for each fill level, with one more task on every node. Subclasses do not inherit it. Since plugin API 1.2.
+    #: Declares that a node's score depends neither on other nodes' tasks nor on earlier calls. One call then scores the
+    #: next task of every node. Not inherited. Since plugin API 1.2.
     is_node_local: ClassVar[bool] = False
-    #: `place` gets groups of several priorities together, and serves the higher ones first. Since plugin API 1.1.
+    #: If true, `place` receives several priorities in one call, and must serve the higher ones first. Since plugin API
+    #: 1.1.
     plans_priorities: ClassVar[bool] = False
     #: Arguments of the constructor, for a new start after an interruption; None: unknown.
     _created_with: Mapping[str, Any] | None = None
 
     @_overridable
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores | None:  # noqa: ARG002
-        """Return the score of each node for the next task of `group`, or None for no opinion.
+        """Score the nodes for the next task. The scores of plugins are added.
 
-        The host adds the scores of the plugins. The inherited `place` calls `score` again after each task.
+        Object API: A number or a tuple of numbers. The highest wins, and the lowest id breaks ties.
+
+        Vectorized API: `Scores` for the next task of `group`, or `None`.
         """
         return None
 
     @_overridable
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return a plan: the number of tasks of each group for each node.
+        """Choose the nodes for pending tasks.
 
-        The inherited method places the groups in the given order. Each task goes to the node with room that has the
-        best score at that point; the lower id wins a tie. If the group has spread preferences, they choose the branch
-        first. Tasks without room are left out of the plan, and with them all tasks of their group if it has a `job`.
+        Object API: One of `nodes`, which are all feasible, or `None` to leave the task pending.
+
+        Vectorized API: A `Plan` whose placements fit when applied in order. Omitted tasks stay pending.
+
+        The default applies placement preferences, then gives each task to the feasible node with the best score, and
+        calls `score` again. It places a job's group completely or not at all.
 
         Args:
             groups: Groups to place, in this order; oldest first.
             view: View for the whole batch.
-
-        Returns:
-            Placements that fit when applied in order. The host validates them.
         """
         return place_in_turn(groups, view, self._best_first)
 
     def plan_in_background(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups | None:  # noqa: ARG002
-        """Start planning `groups` in the background, for strategies that need long to decide.
+        """Start slow planning, and return the `DeferredGroups` that stay pending until it ends. Provisional.
 
-        A live cluster calls this at most once in a round, before `place` gets new tasks or those of a drain. Return the
-        groups that stay pending meanwhile; the host calls again after the returned duration, or when the cluster
-        changes. `place` gets all other groups, such as the next task of a rolling update, and must return at once with
-        the best plan so far. A simulation never calls this: its time stands still, so `place` may take as long as it
-        needs. The inherited method returns None: all groups are placed at once. Provisional.
+        A live cluster calls it at most once per scheduling round, with the tasks of a drain or else with new tasks, and
+        again after the returned duration or a change. `place` receives all other groups, such as the next task of a
+        rolling update, and must return immediately. A simulation never calls it, because virtual time stops during
+        `place`.
         """
         return None
 
     @_overridable
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves | Move | Iterable[Move] | None:  # noqa: ARG002
-        """Return or yield moves of running tasks to other nodes. The inherited method returns none."""
+        """Move running tasks to other nodes. The default moves nothing.
+
+        Object API: Moves, as for `swarmlab_rebalance`.
+
+        Vectorized API: Moves, as for `swarmlab_rebalance`.
+        """
         return Moves()
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:
-        """Return the rank of each node for the next task of `group`: the lowest number comes first, then the lower id.
-
-        Explanations use it to name the next best node; no decision depends on it. Inherited: the negated scores.
-        """
+        """Return each node's rank for the next task, lowest first. Only for `explain`; defaults to negated scores."""
         return -view.scores(group)
 
     def order(self, group: Group, view: ClusterView) -> tuple[Ints | Counts | Floats, ...]:
-        """Return the sort keys of the nodes for the next task of `group`: most significant first, lowest value first.
+        """Return the nodes' sort keys, most significant first. Only for `explain`; defaults to `rank`.
 
-        The lower id wins a tie. Unlike those of `rank`, the numbers must be comparable between two branches of one
-        view, so that explanations can name the next node after each task. No decision depends on them. Inherited:
-        `rank`.
+        The lowest value wins, then the lowest id. Unlike ranks, keys must be comparable between two branches of a view,
+        so that `explain` can name the runner-up for each task.
         """
         return (self.rank(group, view),)
 
     def evaluate(self, plan: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> Proof | None:  # noqa: ARG002
-        """Return how far `plan`, made by the strategy `by` for `groups` on `view`, is from the best one; see `Proof`.
-
-        Used only to evaluate the plans of other strategies, never to decide. The inherited method returns None:
-        unknown.
-        """
+        """Return a `Proof` with the regret of a plan of the strategy `by`, or `None` if it is unknown."""
         return None
 
     def begin_evaluation(
@@ -153,24 +153,15 @@ class Strategy(RenamedMembers):
         view: ClusterView,  # noqa: ARG002
         by: str,  # noqa: ARG002
     ) -> PendingEvaluation | None:
-        """Start the same evaluation as `evaluate` in the background. A live cluster evaluates a sample of its plans so.
-
-        The inherited method returns None: unknown. Provisional.
-        """
+        """Start `evaluate` in the background, as a live cluster does for a sample of its plans. Provisional."""
         return None
 
     def formula(self) -> str:
-        """Return the formula of a node's score or order in one line, with the weights in use; shown to users.
-
-        The inherited method returns an empty string.
-        """
+        """Return the scoring formula in one line, with the current weights, for `swarmlab strategy show`."""
         return ""
 
     def describe_placement(self, group: Group, view: ClusterView) -> str:  # noqa: ARG002
-        """Return in a few words how the strategy now places tasks of `group`; `explain` shows it.
-
-        The inherited method returns an empty string. Provisional.
-        """
+        """Return a few words on how the strategy currently places the group, for `explain`. Provisional."""
         return ""
 
     # Copies of the shipped strategies of release 0.5 call these.

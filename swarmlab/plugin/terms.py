@@ -34,9 +34,10 @@ _PLAIN = re.compile(r'[^\s=!"]+')
 
 
 def apart(service: str | ServiceView, other: str | ServiceView, *, by: str = "node", hard: bool = True) -> Term:
-    """Return the term that two services share no node, or no value of the label `by`. Since plugin API 1.2.
+    """Return an anti-affinity term: the services share no node, or no value of the label `by`. Since plugin API 1.2.
 
-    Name one service twice to keep its replicas apart. With `hard=False`, it is a preference that decides.
+    Name one service twice to separate its replicas. With `hard=False`, the term is a preference that takes precedence
+    over the strategy.
     """
     owner, aim = to_service_text(service), to_service_text(other)
     return Term(
@@ -50,7 +51,10 @@ def apart(service: str | ServiceView, other: str | ServiceView, *, by: str = "no
 
 
 def together(service: str | ServiceView, other: str | ServiceView, *, by: str = "node", hard: bool = True) -> Term:
-    """Return the term that `service` runs only where `other` does. The arguments are as for `apart`."""
+    """Return an affinity term: `service` runs only where `other` does. Since plugin API 1.2.
+
+    The arguments are as for `apart`.
+    """
     return replace(apart(service, other, by=by, hard=hard), avoid=False)
 
 
@@ -68,12 +72,12 @@ def to_node_key(text: str) -> str:
 
 
 def parse_term(text: str) -> Term:
-    """Return the term that `text` describes. Raises InvalidSpec with the position of the first mistake."""
+    """Parse a term from its label syntax. Raises InvalidSpec with the position of the first error."""
     return _Reader(text).term()
 
 
 def format_term(term: Term) -> str:
-    """Return the text that `parse_term` reads as `term`. Equal terms give equal texts."""
+    """Return a term in the label syntax that `parse_term` reads. Equal terms give equal strings."""
     chain = [term, *term.otherwise]
     words = []
     for number, choice in enumerate(chain):

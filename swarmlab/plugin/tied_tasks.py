@@ -11,7 +11,7 @@ from swarmlab.plugin.search_state import LocalSearchState
 
 
 class TiedTasks:
-    """Finds the sets in the placement of a search. A set has the cells of its tasks, ascending. Provisional."""
+    """Finds the sets of tasks that affinity ties together in a search, each as ascending cells. Provisional."""
 
     def __init__(self, state: LocalSearchState) -> None:
         self._state, rules = state, state.problem.rules

@@ -25,7 +25,7 @@ NodeChoice = Flags | Ints | Sequence[int]
 
 
 class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstance` in each turn.
-    """One decision of a queue. Each call shows in the turn at once, and the scheduler commits them after it.
+    """One scheduling cycle of a queue. Calls update the turn immediately, and are committed when it ends.
 
     Times and durations are nanoseconds.
     """
@@ -33,6 +33,7 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a turn has no"
 
+    #: Current Unix time in nanoseconds. By default, a simulation starts at midnight UTC.
     now: api.Instant
     #: Jobs that have ended since the last turn.
     just_ended: list[QueuedJob]
@@ -45,53 +46,54 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
     @property
     @abstractmethod
     def waiting(self) -> list[QueuedJob]:
-        """Jobs in the order in which they began to wait."""
+        """Pending jobs, in the order in which they entered the queue."""
 
     @property
     @abstractmethod
     def held(self) -> list[QueuedJob]:
-        """Jobs that have arrived but cannot start yet, such as those that need others, in the order of arrival."""
+        """Submitted jobs that cannot start yet, for example because of dependencies, in order of arrival."""
 
     @property
     @abstractmethod
     def running(self) -> list[QueuedJob]:
-        """Jobs in the order of their starts."""
+        """Running jobs, in the order in which they started."""
 
     @property
     @abstractmethod
     def total(self) -> ResourceAmounts:
-        """Resources of the nodes that accept tasks."""
+        """`cpus`, `memory` and `gpus` of all schedulable nodes."""
 
     @property
     @abstractmethod
     def free(self) -> ResourceAmounts:
-        """Part of `total` that no task holds now."""
+        """Unreserved part of `total`."""
 
     @property
     @abstractmethod
     def nodes(self) -> NodeTable:
-        """The table of the strategies, after the decisions so far. It is valid until the end of the turn."""
+        """`NodeTable` that reflects the decisions so far. It is valid until the end of the turn."""
 
     @property
     @abstractmethod
     def data(self) -> dict[Any, Any]:
-        """Values of the queue, which stay between the turns of a run."""
+        """Dictionary for your own values, kept between turns. It is empty at the start of each run."""
 
     @property
     @abstractmethod
     def rng(self) -> random.Random:
-        """Random generator of the queue, which follows from the seed of the run."""
+        """Seeded `random.Random`, for reproducible runs."""
 
     @property
     @abstractmethod
     def date(self) -> datetime:
-        """`now` by the calendar of the log, if that has one; in UTC."""
+        """Current time as a `datetime` in UTC. It follows the calendar of a log that has dates."""
 
     @abstractmethod
     def note(self, text: str, *, is_unmodelled: bool = False) -> None:
-        """Add a sentence to the notes of the run, or to the events of a live cluster. It is shown once.
+        """Add a sentence to the notes of the run, once. A live cluster reports it as the event `queue-note`.
 
-        `is_unmodelled`: it names an input that the queue ignores. `ab` warns if two models of a site differ in these.
+        A run may have up to 100 different notes. Set `is_unmodelled` if the note names an input that the queue ignores;
+        `ab` warns if two models of a site differ in those.
         """
 
     @abstractmethod
@@ -122,11 +124,11 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
         size: int | None = None,
         on: NodeChoice | None = None,
     ) -> bool:
-        """Have the strategy place all tasks of a job, `on` some of these nodes. Return whether it runs now.
+        """Start a job, whose tasks the strategy places. Return whether it is now running.
 
-        It does not start if it has no room, or if by its estimate it would delay the reservation of another job. If it
-        needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
-        An elastic job starts with `size` tasks.
+        The job does not start if it does not fit, or if its estimate would delay another job's reservation. Jobs in
+        `instead_of` are preempted in order, but only those whose capacity it needs. `on` restricts the nodes, as a mask
+        or as indexes. An elastic job starts with `size` tasks, by default `job.tasks`.
         """
 
     @abstractmethod
@@ -135,10 +137,10 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
 
     @abstractmethod
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        """Book resources for a waiting job in this turn, and set `job.reserved`. Return whether it has a reservation.
+        """Reserve resources for a pending job during this turn, and set `job.reserved`. Return whether it worked.
 
-        That begins `at` this time, by default at the earliest one by the estimates of the running jobs and the other
-        reservations. With `timer`, the queue has a turn then.
+        The reservation begins at the time `at`, by default the earliest that the estimates of running jobs and the
+        other reservations allow. With `timer`, the queue is called at that time.
         """
 
     @abstractmethod
@@ -151,20 +153,18 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
         resolution: int = 1,
         timer: bool = True,
     ) -> bool:
-        """Hold whole nodes for a waiting job in this turn, and set `job.reserved` and `job.nodes`.
+        """Reserve whole nodes during this turn, and set `job.reserved` and `job.nodes`. Return whether it worked.
 
-        The reservation begins when the nodes have room by the estimates, and no other job holds them.
+        The reservation begins when the estimates leave enough capacity on the nodes, and no other job has reserved
+        them.
 
         Args:
-            job: The job.
-            on: The nodes that it may get. Of those that allow the earliest start, it gets the first ones.
-            within: Longest time until the start.
-            resolution: The beginning and the end of the hold are rounded down to multiples of this duration.
-                An end that would then lie before the start stays.
-            timer: The queue has a turn at the start.
-
-        Returns:
-            Whether it has a reservation.
+            job: A pending job.
+            on: The allowed nodes, as for `start`. Among nodes with the same earliest start, the first ones are chosen.
+            within: The job gets no reservation if it would have to wait longer than this.
+            resolution: Start and end are rounded down to multiples of this duration, so reservations may overlap by
+                that much. An end that would then precede the start is not rounded.
+            timer: Whether to call the queue at the reserved time.
         """
 
     @abstractmethod
@@ -173,11 +173,11 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
 
     @abstractmethod
     def preempt(self, job: QueuedJob) -> None:
-        """Stop a job. It waits again behind the others, and keeps its progress. One that does not run is ignored."""
+        """Stop a running job, and requeue it behind the others with its progress. Other jobs are ignored."""
 
     @abstractmethod
     def resize(self, job: QueuedJob, size: int, on: NodeChoice | None = None) -> bool:
-        """Let a job run with `size` tasks. Return whether it does; otherwise nothing has changed.
+        """Run a job with `size` tasks. Return whether it worked; if not, nothing has changed.
 
-        The strategy places all its tasks again, under the rules of `start`. A job that waits starts, and 0 preempts.
+        The strategy places all its tasks again, under the rules of `start`. A pending job starts, and size 0 preempts.
         """

@@ -82,7 +82,7 @@ class ClusterView(RenamedMembers, ABC):
         "wishes": "binding_terms",
     }
 
-    #: Rules for moves. The rebalancer sets its own on the view that a strategy gets, and its branches keep them.
+    #: `MoveRules` that decide which tasks are movable. The rebalancer sets them, and branches inherit them.
     move_rules: MoveRules = MoveRules()
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
@@ -105,7 +105,8 @@ class ClusterView(RenamedMembers, ABC):
 
     @property
     @abstractmethod
-    def now(self) -> api.Instant: ...
+    def now(self) -> api.Instant:
+        """Current Unix time in nanoseconds, which is virtual in a simulation."""
 
     @property
     @abstractmethod
@@ -119,15 +120,12 @@ class ClusterView(RenamedMembers, ABC):
 
     @property
     def real_time(self) -> bool:
-        """Whether time passes while a strategy decides, as in a live cluster. Then do not wait for long computations.
-
-        In a simulation time stands still. Provisional.
-        """
+        """Whether time passes during the decision, as in a live cluster. If so, do not block for long. Provisional."""
         return False
 
     @property
     def is_estimate(self) -> bool:
-        """Whether the plan only measures how many tasks fit, so that it does not matter where. Provisional."""
+        """Whether the plan only counts how many tasks fit, for `compaction` and `inflation`. Provisional."""
         return False
 
     @property
@@ -140,19 +138,19 @@ class ClusterView(RenamedMembers, ABC):
     @property
     @abstractmethod
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
-        """All services, ordered by id. Here and in the methods below, a service's name does as well as its id."""
+        """{id: `ServiceView`}, sorted by id. This mapping and the view's methods also accept service names."""
 
     @abstractmethod
     def tasks_of(self, service: api.ServiceId) -> tuple[TaskView, ...]:
         """Return the service's tasks from ASSIGNED to RUNNING, by id, also stopping ones; see `TaskView.active`."""
 
     def tasks_on(self, node: api.NodeId, service: api.ServiceId) -> tuple[TaskView, ...]:
-        """Return those of `all_tasks` that are on one node and of one service; "": without a service. Provisional."""
+        """Return the tasks of one service on one node. The service `""` selects tasks without one. Provisional."""
         tasks = self.tasks_of(service) if service else (task for task in self.all_tasks() if not task.service)
         return tuple(task for task in tasks if task.node_id == node)
 
     def all_tasks(self) -> tuple[TaskView, ...]:
-        """Return all tasks from ASSIGNED to RUNNING, by id, also those without a service."""
+        """Return all tasks from ASSIGNED to RUNNING, sorted by id. A task without a service has the service `""`."""
         tasks = (task for service in (api.ServiceId(""), *self.services) for task in self.tasks_of(service))
         return tuple(sorted(tasks, key=lambda task: task.id))
 
@@ -170,10 +168,7 @@ class ClusterView(RenamedMembers, ABC):
     def movable_tasks(
         self, service: api.ServiceId | None = None, trigger: Trigger | None = None
     ) -> tuple[TaskView, ...]:
-        """Return the tasks that may move now, the newest first; see `move_rules` for the reasons.
-
-        By default, those of all services, for the trigger of the plan.
-        """
+        """Return the tasks that may move now, newest first; by default of all services, for the plan's trigger."""
         rules, tasks = self.move_rules, list[TaskView]()
         for found in self.services.values() if service is None else (self.services[service],):
             if not rules.check_service(found, trigger or rules.trigger):
@@ -181,10 +176,10 @@ class ClusterView(RenamedMembers, ABC):
         return tuple(sorted(tasks, key=lambda task: (task.age, task.id)))
 
     def move_targets(self, task: TaskView) -> Flags:
-        """Return for each node whether the task may move there now, by itself: with room, guards and hard rules.
+        """Return a mask of the other nodes that the task may move to on its own. Since plugin API 1.1.
 
-        A move to a node that is `asleep` wakes it. Budgets and a few other guards need the whole plan. If they refuse
-        all proposed moves, the proposer is called again, and those targets are False.
+        It checks free capacity, guards and hard rules. A move to a node that is `asleep` boots it. Budgets and a few
+        other guards need the whole plan: if they refuse all your moves, you are called again without those targets.
         """
         if not isinstance(task, TaskView):
             raise api.InvalidSpec(f"move_targets got {task!r}, wanted: a task of view.movable_tasks()")
@@ -194,9 +189,9 @@ class ClusterView(RenamedMembers, ABC):
         return targets
 
     def sleeping_targets(self, group: Group, *, with_partners: bool = False) -> Flags:
-        """Return the nodes that are `asleep`, and take a task of the group once they have booted. Since API 1.3.
+        """Return a mask of the `asleep` nodes that can run a task of the group once booted. Since plugin API 1.3.
 
-        `with_partners`: the tasks that it must be with go there, too.
+        `with_partners` assumes that the tasks required by its affinity terms move there, too.
         """
         targets = self.nodes.asleep.copy()
         for refusal in self.refusals(group) if targets.any() else ():
@@ -210,9 +205,9 @@ class ClusterView(RenamedMembers, ABC):
         return self.after(Placement.of(group.id, -1 * here)).move_capacity(group) > 0, ()
 
     def move_capacity(self, group: Group) -> Ints:
-        """Return `capacity` for tasks that move. Call it on a branch without these tasks. Provisional.
+        """Return `capacity` for moving tasks; call it on a branch without them. Provisional. Since plugin API 1.2.
 
-        Flapping nodes take none, nor does a worse ranked choice while a better one has room for a single task.
+        It is 0 on flapping nodes, and on a fallback choice of an affinity term while one task fits on a better choice.
         """
         room: Ints = self.capacity(group) * ~self.nodes.on_hold
         if group.count > 1 and any(each.choices for each in self.binding_terms(group)):
@@ -221,7 +216,7 @@ class ClusterView(RenamedMembers, ABC):
 
     @property
     def run_times(self) -> RunTimeHistory:
-        """Run times of the tasks that have ended. A cluster counts them from the first time that this is read."""
+        """`RunTimeHistory` of finished tasks. A cluster starts collecting it when this is first read."""
         return RunTimeHistory()
 
     @abstractmethod
@@ -236,9 +231,9 @@ class ClusterView(RenamedMembers, ABC):
 
     @abstractmethod
     def capacity(self, group: Group) -> Ints:
-        """Return how many more tasks of `group` fit on each node; 0 if a filter refuses the node.
+        """Return how many more tasks of the group fit on each node, up to `group.count`.
 
-        This is the minimum over resources, replicas per node and host ports, and at most `group.count`.
+        It accounts for resources, host ports, replicas per node, filters and limits.
         """
 
     @abstractmethod
@@ -247,13 +242,13 @@ class ClusterView(RenamedMembers, ABC):
 
     @abstractmethod
     def scores(self, group: Group) -> Floats:
-        """Return the weighted sum of those `score_parts` that do not decide; zeros if there are none."""
+        """Return the weighted sum of the `score_parts` that do not take precedence; zeros if there are none."""
 
     def deciding_ranks(self, group: Group) -> Ints | None:
-        """Return each node's rank by the sum of the scores that decide, 0 for the best; None if they prefer no node.
+        """Return each node's rank by the scores that take precedence; 0 is best. Since plugin API 1.2.
 
-        The group's spread preferences, its recent failures and the preferences of a pod come first. The host gives the
-        next task to a node of the best rank that has room. Since plugin API 1.2.
+        The result is `None` if they prefer no node. Placement preferences, recent failures and pod preferences come
+        first. The next task goes to a feasible node of the best rank.
         """
         if not (keys := self._list_deciding_keys(group)):
             return None
@@ -275,7 +270,7 @@ class ClusterView(RenamedMembers, ABC):
         return [key for key in keys if key is not None and key.any()]
 
     def usage(self, group: Group | None = None, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
-        """Return the measured usage of the nodes, and the expected usage of a task of `group`.
+        """Return a `Usage` with the measured usage of the nodes, and the expected usage of a task of `group`.
 
         Tasks that are newer than a node's latest sample, and those that this branch placed, are estimated: by the
         percentile of their service, else by their reservation, else by the average of all tasks. The first call reads
@@ -301,12 +296,12 @@ class ClusterView(RenamedMembers, ABC):
         percentile: float = PERCENTILE,  # noqa: ARG002
         window: api.Duration = WINDOW,  # noqa: ARG002
     ) -> Mapping[api.TaskId, TaskUsage]:
-        """Return the usage of each of `all_tasks`. The arguments are as for `usage`. Since plugin API 1.1."""
+        """Return {task id: `TaskUsage`} for all tasks. The arguments are as for `usage`. Since plugin API 1.1."""
         return {one.id: TaskUsage(one.reservation.nano_cpus, one.reservation.memory_bytes) for one in self.all_tasks()}
 
     @property
     def usage_source(self) -> UsageSource:
-        """Source of the samples, even if there are none yet. A plugin replaces the others. Since plugin API 1.1."""
+        """`"plugin"`, `"workload"`, `"workers"` or `""`, even before the first sample. Since plugin API 1.1."""
         return ""
 
     @property
@@ -322,7 +317,7 @@ class ClusterView(RenamedMembers, ABC):
         return ()
 
     def node_contents(self) -> NodeContents:
-        """Return what each node holds."""
+        """Return the current placement as `NodeContents`, the input of a cost function."""
         full_names: dict[str, list[str]] = {}
         for each in self.services.values():
             if (short := to_short_name(each.name, each.labels)) != each.name:
@@ -346,7 +341,7 @@ class ClusterView(RenamedMembers, ABC):
 
     @property
     def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
-        """{service: those with a hard term that its moves may break although the target takes it}. Provisional."""
+        """{service: the services whose hard affinity its moves could violate}. Provisional. Since plugin API 1.2."""
         return {}
 
     def holds(self, term: Term) -> Flags:  # noqa: ARG002
@@ -355,25 +350,22 @@ class ClusterView(RenamedMembers, ABC):
 
     @abstractmethod
     def ranks(self, group: Group) -> Ints:
-        """Return, for each node, the number of the ranked choice that a task of `group` has there; 0 is the best.
+        """Return which choice of an affinity term `A else B` each node satisfies: 0 for `A`, 1 for `B`.
 
-        On a node with tasks of the group it is the choice that holds with them, else the choice that would hold with
-        one more task. Several ranked hard terms are added up. Without such a term all entries are 0. `capacity` is 0 on
-        nodes with a worse choice as long as a better one has room.
+        A node without tasks of the group is ranked as if it had one. Several hard terms are summed, and without any all
+        ranks are 0. `capacity` is 0 for a worse choice while a better one has free capacity.
         """
 
     def capacity_without_affinity(self, group: Group) -> Ints:
-        """Return the capacity without regard to affinity terms about tasks. The caller must satisfy these terms.
+        """Return `capacity` without inter-task affinity, for a strategy that enforces it itself. Provisional.
 
-        The same holds for the room that hard spread leaves to pods in a domain of several nodes.
-
-        A plan may distribute tasks differently from `capacity`, as long as its placements, applied in order, break no
-        hard term of `binding_terms`; `why_infeasible` checks that. Provisional.
+        It also ignores the hard spread of pods over multi-node domains. Applied in order, your placements must violate
+        no hard term of `binding_terms`, which `why_infeasible` checks.
         """
         return self.capacity(group)
 
     def node_capacity(self, group: Group) -> Ints:
-        """Return `capacity_without_affinity` for a caller that also keeps `domain_limits` itself. Provisional."""
+        """Return `capacity_without_affinity` for a strategy that also enforces `domain_limits`. Provisional."""
         return self.capacity_without_affinity(group)
 
     def domain_limits(self, group: Group) -> tuple[tuple[Ints, Ints], ...]:  # noqa: ARG002
@@ -388,7 +380,7 @@ class ClusterView(RenamedMembers, ABC):
 
     @abstractmethod
     def after(self, change: Plan | Placement | Moves | Move) -> "ClusterView":
-        """Return a branch of the view in which these tasks are placed, or moved, and run.
+        """Return a what-if branch: the view after a `Placement`, `Plan`, `Move` or `Moves`.
 
         The cost is that of the change, plus a copy of each column that changes. Nothing is validated: free amounts may
         become negative. Placed tasks appear only as counts; moved tasks appear on their new nodes, with their old ids.
@@ -405,17 +397,14 @@ class ClusterView(RenamedMembers, ABC):
     # Pods of Kubernetes
 
     def node_conditions(self, group: Group) -> tuple[str, ...]:
-        """Return the conditions of the group that depend on the node alone, each for `holds(Term(node=condition))`.
-
-        They are its constraints and, for a pod of Kubernetes, one text for its selectors and tolerations. Provisional.
-        """
+        """Return the constraints, pod selectors and tolerations, each for `holds(Term(node=...))`. Provisional."""
         return group.constraints
 
     def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
-        """Return the groups as the host gives them to `Strategy.place`: one call for each batch, one after the other.
+        """Return the groups divided into batches, one for each call of `Strategy.place`. Provisional.
 
-        There is one batch, unless pods of Kubernetes have rules about each other. Pods that must be placed one by one
-        are repeated batches of one group with one task. Provisional.
+        There is one batch, unless Kubernetes pods have rules about each other. Pods that must be placed one by one form
+        a batch each.
         """
         return (tuple(groups),)
 
@@ -425,10 +414,7 @@ class ClusterView(RenamedMembers, ABC):
         return ()
 
     def move_domains(self, group: Group) -> Ints:  # noqa: ARG002
-        """Return a number for each node. Moves between nodes with the same number do not change hard spread over zones.
-
-        All are 0 unless the pods of the group have such a constraint about each other. Provisional.
-        """
+        """Return a number per node. Moves between equal numbers do not affect `DoNotSchedule` spread. Provisional."""
         return read_only(np.zeros(len(self.nodes), np.int64))
 
     @property
@@ -437,7 +423,7 @@ class ClusterView(RenamedMembers, ABC):
         return ()
 
     def pod_preferences(self, group: Group) -> PodPreferences | None:  # noqa: ARG002
-        """Return what the next pod of the group prefers; None if its tasks are no pods of Kubernetes. Provisional."""
+        """Return the `PodPreferences` of the group's next pod, or `None` outside Kubernetes. Provisional."""
         return None
 
     def spread_preferences(self, group: Group) -> tuple[str, ...]:
@@ -449,7 +435,7 @@ class ClusterView(RenamedMembers, ABC):
         return group.preferences
 
     def preference_ranks(self, group: Group) -> Ints | None:  # noqa: ARG002
-        """Return the rank of each node by the other preferences of a pod, 0 for the best; None if all are equal.
+        """Return each node's rank by pod preferences other than spreading; 0 is best. `None` if all are equal.
 
         `PreferNoSchedule` taints count first, then preferred nodes, then terms about pods. For pods that prefer to be
         spread by node, only the taints count.

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EventQueue
 
+#: First instant of virtual time.
 START = api.Instant(1_000_000_000_000_000_000)
 
 

@@ -264,7 +264,7 @@ def _difference(first: Sequence[str], second: Sequence[str], what: str) -> str:
     return ""
 
 
-#: {name: (condition, check)}. None: it is about all clusters together, see `conformance`.
+#: The checks of `plugin check`, as {name: (condition, function)}. A check of all clusters together has no function.
 CHECKS: dict[str, tuple[str, ClusterCheck | None]] = {
     "contract": ("no call raises, results have the right types and ranges, and plans fit", _contract),
     "scores": ("scores are finite and in their range", _scores),

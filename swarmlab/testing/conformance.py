@@ -109,7 +109,7 @@ def conformance(
 
 
 def assert_conforms(strategy: str | type[Strategy], plugins: Sequence[str] = (), **options: Any) -> None:
-    """Fail with the whole report unless `conformance` with these arguments passes."""
+    """Run the checks of `plugin check`, and fail with the report. The arguments are those of `conformance`."""
     report = conformance(strategy, plugins, **options)
     assert report.passed, f"\n{report}"
 

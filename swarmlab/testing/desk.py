@@ -47,7 +47,7 @@ class ManualProposer:
 
 
 class SchedulerHarness(VirtualManager):
-    """A scheduler with its store. Time advances only by `pass_time`.
+    """Runs the real scheduler and its store in a test. Time advances only through `pass_time`.
 
     By default every proposal is committed at once, and the scheduler reacts to every commit at once. The store
     begins with `snapshot`, and the time with `now`.

@@ -20,7 +20,7 @@ from swarmlab.testing.desk import SchedulerHarness
 
 
 class FakeCluster(PlainCluster):
-    """The argument `cluster`, which also has the arguments `task`, `node` and `service`."""
+    """The result of `a_cluster`: a `cluster` argument that also provides the other arguments of a hook."""
 
     _first: ViewReader
 
@@ -44,7 +44,7 @@ class FakeCluster(PlainCluster):
 def a_cluster(
     *objects: api.StoreObject, running: Mapping[str, Sequence[str]] | None = None, uptime_seconds: float = 3600
 ) -> FakeCluster:
-    """Return a cluster in which nothing is scheduled or moved.
+    """Return a static cluster for a unit test, from the results of `a_node` and `a_service`.
 
     Args:
         objects: Results of `a_node`, `a_service` and `a_task`.

@@ -66,7 +66,7 @@ def with_running(
     return replace(wanted, running=tuple(held))
 
 
-#: Corner cases.
+#: The corner cases that `plugin check` uses, as small clusters.
 CORNERS: dict[str, Case] = {
     "no nodes": Case((), (ServiceCase(count=3),)),
     "no tasks": Case((Machine(),) * 3, ()),

@@ -7,7 +7,7 @@ from swarmlab.testing.desk import SchedulerHarness
 
 
 def trace_of(desk: SchedulerHarness) -> list[str]:
-    """Return the records, then the node of each task, by id."""
+    """Return the decision log of a `SchedulerHarness`, followed by the node of each task."""
     lines = [json.dumps({"record": record.name, **record.fields}, sort_keys=True) for record in desk.records]
     for task in sorted(desk.view.tasks(), key=lambda task: task.id):
         where = f"on {task.node_id}" if task.node_id else f"nowhere ({task.status.err})"

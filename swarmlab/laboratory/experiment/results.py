@@ -147,7 +147,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
 
 
 def load(directory: PathArgument) -> RunResult:
-    """Load a result written by `save`.
+    """Return the `RunResult` that `swarmlab sim run --output DIR` has written.
 
     Raises:
         NotFound: The directory has no results.

@@ -255,8 +255,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     """Result of a run."""
 
     run: Run
-    #: {metric: value}, with the names of docs/reference/metrics.md. Only the `ADVISORY` ones depend on the
-    #: machine.
+    #: {metric: value}. Only advisory metrics, such as decision times, depend on the machine.
     metrics: Mapping[str, float]
     #: SHA-256 of the decision log.
     log_sha256: str
@@ -280,7 +279,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Notes about input that is lost or cannot be true. With any, the run is no basis for a verdict.
     doubts: tuple[str, ...] = ()
-    #: What held back its moves. The notes name that, too.
+    #: The guards and budgets that blocked moves. The notes name them, too.
     held_back: MoveObstacles = MoveObstacles()
     #: The inputs that the queue or the reader of the site ignores. The notes name them, too.
     unmodelled: tuple[str, ...] = ()
@@ -288,13 +287,13 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     has_outages: bool | None = None
     #: Completed share of the run; below 1 after an interruption.
     done: float = 1.0
-    #: In the order of their arrivals; empty if the workload has no jobs.
+    #: The rows of `jobs.csv` in order of arrival; empty if the workload has no jobs.
     jobs: tuple[JobResult, ...] = ()
     #: Names of those that fit on no machine, and so never enter the queue.
     rejected_jobs: tuple[str, ...] = ()
-    #: In the order of their starts.
+    #: The rows of `periods.csv`, sorted by start.
     periods: tuple[JobPeriod, ...] = ()
-    #: Sorted by name; empty if no job has a user.
+    #: The rows of `users.csv`, sorted by name; empty if no job has a user.
     users: tuple[UserResult, ...] = ()
     #: By each property in which the jobs differ.
     classes: tuple[JobClassResult, ...] = ()

@@ -111,6 +111,7 @@ class ScenarioResult(api.Value, frozen=True, kw_only=True):
     failures: tuple[str, ...]
     #: {service: {node: running tasks}} at the end.
     tasks: Mapping[str, Mapping[str, int]]
+    #: Number of moves.
     moves: int
     restarts: int
     commits: int
