@@ -23,8 +23,8 @@ def test_each_object_of_scenarios_has_a_table_with_all_its_keys(entry) -> None:
 
 @pytest.mark.parametrize("module", [laboratory, plugin, testing], ids=lambda module: module.__name__)
 def test_each_export_for_authors_is_in_the_reference(module) -> None:
-    text = (REFERENCE / "python.md").read_text() + (REFERENCE / "plugin-api.md").read_text()
-    documented = set(re.findall(r"`(?:@|swarmlab\.plugin\.)?(\w+)[`(]", text))
+    text = (REFERENCE / "python.md").read_text()
+    documented = set(re.findall(r"(?:`|```text\n)(\w+)[`(]", text))
     assert not set(module.__all__) - FOR_HOSTS - documented
 
 

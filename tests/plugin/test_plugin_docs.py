@@ -1,4 +1,4 @@
-"""The samples of docs/guides/plugins.md work as described."""
+"""The samples of docs/guides/plugins.md and docs/reference/vectorized-api.md work as described."""
 
 import re
 from pathlib import Path
@@ -8,13 +8,12 @@ import pytest
 from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
-TEXT = (Path(__file__).parents[2] / "docs/guides/plugins.md").read_text()
-FIRST, STRATEGY, FILTER, SCORER, APART, BEST_MOVE, OLD_TASKS, _GAP, _NEAREST, _TEST, COLUMNS, LIMIT, PLANNER = (
-    re.findall(r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL)
-)
+DOCS = Path(__file__).parents[2] / "docs"
+TEXT = (DOCS / "guides/plugins.md").read_text() + (DOCS / "reference/vectorized-api.md").read_text()
+SAMPLES = dict(re.findall(r"```python (\w+)\.py\n(.*?)```", TEXT, re.DOTALL))
 
 
-@pytest.mark.parametrize("source", [FIRST, PLANNER], ids=["score", "place"])
+@pytest.mark.parametrize("source", [SAMPLES["most_free_cpu"], SAMPLES["largest_first"]], ids=["score", "place"])
 def test_the_strategies_keep_all_promises(tmp_path: Path, source: str) -> None:
     file = tmp_path / "sample.py"
     file.write_text(source)
@@ -24,7 +23,7 @@ def test_the_strategies_keep_all_promises(tmp_path: Path, source: str) -> None:
 def test_the_strategy(tmp_path: Path) -> None:
     """At most one task of a service on a node; the others stay pending with a reason."""
     file = tmp_path / "sample.py"
-    file.write_text(STRATEGY)
+    file.write_text(SAMPLES["one_each"])
     web = a_service("web", 4)
     harness = SchedulerHarness(
         [a_node(f"n{number}") for number in range(3)], web, host=Host.load(f"{file}:OneEach", strict=True)
@@ -36,7 +35,7 @@ def test_the_strategy(tmp_path: Path) -> None:
 
 def test_the_filter(tmp_path: Path) -> None:
     file = tmp_path / "sample.py"
-    file.write_text(FILTER)
+    file.write_text(SAMPLES["night_shift"])
     night, day = a_service("night", labels={"shift": "night"}), a_service("day")
     nodes = [a_node("n0", labels={"quiet": "yes"}), a_node("n1")]
     harness = SchedulerHarness(nodes, [night, day], host=Host.load("spread", [str(file)], strict=True))
@@ -46,7 +45,7 @@ def test_the_filter(tmp_path: Path) -> None:
     assert harness.on("day") == {"n0": 1, "n1": 0}
 
 
-@pytest.mark.parametrize("source", [SCORER, COLUMNS], ids=["plain", "columns"])
+@pytest.mark.parametrize("source", [SAMPLES["prefer_ssd"], SAMPLES["ssd_columns"]], ids=["plain", "columns"])
 def test_the_scorer(tmp_path: Path, source: str) -> None:
     """Other nodes get only what those with an SSD have no room for."""
     file = tmp_path / "sample.py"
@@ -61,13 +60,13 @@ def test_the_scorer(tmp_path: Path, source: str) -> None:
 
 def test_the_plugins_for_affinity_and_moves_are_short() -> None:
     """tests/across/test_hooks.py runs them on clusters."""
-    assert max(len(source.splitlines()) for source in (APART, BEST_MOVE, OLD_TASKS)) <= 15
-    assert (Path(__file__).parents[2] / "examples/plugins/best_move.py").read_text() == BEST_MOVE
+    assert max(len(SAMPLES[name].splitlines()) for name in ("keep_apart", "best_move", "old_tasks")) <= 15
+    assert (Path(__file__).parents[2] / "examples/plugins/best_move.py").read_text() == SAMPLES["best_move"]
 
 
 def test_the_limit(tmp_path: Path) -> None:
     file = tmp_path / "sample.py"
-    file.write_text(LIMIT)
+    file.write_text(SAMPLES["three_per_rack"])
     web = a_service("web", 7)
     nodes = [a_node(f"n{number}", labels={"rack": rack}) for number, rack in enumerate("aab")]
     harness = SchedulerHarness(nodes, web, host=Host.load("binpack", [str(file)], strict=True))
