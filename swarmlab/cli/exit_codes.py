@@ -28,17 +28,17 @@ class Exit(IntEnum):
 #: The table of docs/reference/command-line.md. What follows a ";" concerns only the command that it names.
 MEANING: dict[int, str] = {
     Exit.OK: "success",
-    Exit.ERROR: "failure; `ab`: the candidate is worse or breaks a gate; `replay`: a decision differs; "
+    Exit.ERROR: "failure; `ab`: the candidate is worse or fails a threshold; `replay`: a decision differs; "
     "`doctor`: an error was found",
-    Exit.USAGE: "wrong command line",
+    Exit.USAGE: "usage error",
     Exit.TIMED_OUT: "`--wait` reached its `--timeout`; `ab`: inconclusive",
     Exit.NOT_FOUND: "no object with this name or id",
-    Exit.CONFLICT: "the name is taken or ambiguous, or the object has changed meanwhile (then repeat the command)",
-    Exit.UNREACHABLE: "no cluster answers at the socket, or the cluster cannot write its state",
+    Exit.CONFLICT: "the name is in use or ambiguous, or the object was modified concurrently (retry the command)",
+    Exit.UNREACHABLE: "the cluster is unreachable, or cannot write its state",
     Exit.INVALID: "a spec, stack file, scenario, strategy or plugin is invalid",
     Exit.REFUSED: "the cluster does not allow the command, either at all or in its present state",
     Exit.STATE: "a state directory or socket path cannot be used",
-    Exit.VIOLATED: "`violations` found tasks that break a hard rule",
+    Exit.VIOLATED: "`violations` found tasks that violate a hard rule",
     Exit.INTERRUPTED: "stopped by Ctrl-C",
 }
 
@@ -48,12 +48,12 @@ PLAN_MEANING: dict[int, str] = {
     1: "something would change, and every task would have a node",
     2: "some tasks would have no node",
     Exit.INTERRUPTED: MEANING[Exit.INTERRUPTED],
-    Exit.UNPLANNED: "the prediction failed, for any reason: also a wrong command line or an old --check-index",
+    Exit.UNPLANNED: "any failure, including a usage error or a stale --check-index",
 }
 
 
 def exit_table(meaning: Mapping[int, str]) -> str:
-    """Return exit codes with their meaning, one a line, for the end of a help text."""
+    """Return exit codes with their meaning, one per line, for the end of a help text."""
     return "exit codes:\n" + "\n".join(f"  {int(code):<4} {text}" for code, text in sorted(meaning.items()))
 
 

@@ -13,21 +13,24 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from swarmlab.cli.commands import BY_WORDS, Command, find, group_help, overview
+from swarmlab.cli.commands import BY_WORDS, FIRST_WORDS, GROUPS, Command, find, group_help, overview, verbs
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_of, exit_table
 from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError, quote
 
 _ABOUT = """\
-swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters.
+usage: swarmlab [COMMAND] [flags]
 
-  swarmlab demo rejoin           see what each strategy does when a node returns
-  swarmlab rebalance plan        see which tasks of your Docker Swarm would move
-  swarmlab attach --kube         let a strategy place pods of your Kubernetes
-  swarmlab --strategy=rebalance  start a cluster on this machine, until Ctrl-C"""
-_HINT = "'swarmlab COMMAND --help' lists the subcommands or the flags of a command."
-#: The folder of the files that the manual uses.
+swarmlab is a plugin-based scheduler and simulator whose strategies also run real clusters.
+
+  swarmlab --strategy=rebalance    start a local cluster that rebalances when a node rejoins
+  swarmlab plugin new mine         create your own strategy, with tests
+  swarmlab ab --candidate binpack  A/B test a strategy in the simulator
+  swarmlab rebalance plan          see which tasks of your Docker Swarm would move
+  swarmlab attach --kube           let a strategy place pods on your Kubernetes cluster"""
+_HINT = "'swarmlab help COMMAND' shows the subcommands of a command, or its flags and examples."
+#: The directory of the files that the manual uses.
 _EXAMPLES = "examples"
 
 
@@ -88,7 +91,7 @@ def _complain(error: Exception, words: list[str]) -> int:
     if isinstance(error, UsageError) and error.see:
         print(f"See '{error.see} --help'.", file=sys.stderr)
     if not Path(_EXAMPLES).exists() and any(re.search(rf"(^|[=:])(\./)?{_EXAMPLES}/", word) for word in words):
-        print(f"'swarmlab demo examples' writes the folder {_EXAMPLES} of the manual here.", file=sys.stderr)
+        print(f"'swarmlab demo examples' creates the {_EXAMPLES}/ directory here.", file=sys.stderr)
     return exit_of(error)
 
 
@@ -97,18 +100,31 @@ def _run(words: list[str], on_loaded: Callable[[], None] | None) -> int:
         from swarmlab.cli.completion.commands import complete
 
         return complete(words[1:])
-    if words in (["--help"], ["-h"], ["help"]):
+    if words in (["--help"], ["-h"], ["help"], ["help", "--help"], ["help", "-h"]):
         print(_help())
         return Exit.OK
     if words == ["--version"]:
         print(f"swarmlab {version()}")
         return Exit.OK
+    if words[1:2] == ["help"] and words[0] in GROUPS:
+        words = ["help", words[0], *words[2:]]
     if words[:1] == ["help"]:
-        words = [*words[1:], "--help"]
+        if words[1] not in FIRST_WORDS and not words[1].startswith("-"):
+            print(_topic_help(words[1:]))
+            return Exit.OK
+        # Arguments are dropped: after the image of `service create`, --help would go to the container.
+        command, group, _ = find(words[1:])
+        words = [*(command.words if command else group or "run").split(), "--help"]
     command, group, rest = find(words)
     if command is None and group:
         if rest and rest[0] not in ("--help", "-h"):
-            raise UsageError(f"the command after {quote(group)} is missing, before {rest[0]}", f"swarmlab {group}")
+            from swarmlab.cli.hints import suggest_usage
+
+            hint = suggest_usage(group, rest[0].partition("=")[0], ())
+            hint = hint or f"; the subcommands are: {', '.join(verbs(group))}"
+            raise UsageError(
+                f"the command after {quote(group)} is missing, before {rest[0]}{hint}", f"swarmlab {group}"
+            )
         print(group_help(group))
         return Exit.OK if rest else Exit.USAGE
     call = build_call(words)
@@ -175,7 +191,22 @@ def build_call(arguments: Sequence[str]) -> ParsedCommand:
     except UsageError as error:
         if command.words.startswith("plan "):
             error.exit = Exit.UNPLANNED  # 2 is an answer of `plan`.
+        elif rest == list(arguments) and (reordered := _put_command_first(rest, parser)):
+            raise UsageError(f"flags belong after the command; use 'swarmlab {reordered}'", prog) from None
         raise
+
+
+def _put_command_first(words: list[str], parser: Parser) -> str:
+    """Return a line such as `-o json node ls` in the right order; empty if it has no command after its flags."""
+    for place, word in enumerate(words[1:], 1):
+        # In `--strategy rebalance`, the word is a value.
+        if word in FIRST_WORDS and words[place - 1] not in parser.flags():
+            end = place + (2 if word in GROUPS else 1)
+            if " ".join(words[place:end]) in BY_WORDS:
+                reordered = [*words[place:end], *words[:place], *words[end:]]
+                build_call(reordered)  # Its error has the better hint.
+                return shlex.join(reordered)
+    return ""
 
 
 def _awaited(work: Coroutine[Any, Any, Any]) -> Any:
@@ -208,11 +239,29 @@ def _awaited(work: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _help() -> str:
-    """Return the help text: the commands, the flags without a command, and the exit codes."""
-    codes = f"{exit_table(MEANING)}\n\n'swarmlab help plan' lists the exit codes of plan."
-    parser = Parser("swarmlab [COMMAND]", f"{_ABOUT}\n\n{overview()}\n\n{_HINT}", codes)
+    """Return the help text: the commands, the topics, the flags without a command, and the exit codes."""
+    from swarmlab.cli.help_screen import format_description
+    from swarmlab.cli.help_topics import format_topics
+
+    parser = Parser("swarmlab", "")
     BY_WORDS["run"].declare(parser)
-    return parser.format_help().replace("\noptions:\n", "\nflags without a command, as for 'run':\n")
+    flags = f"flags without a command, as for 'run':\n\n{parser.format_flags()}"
+    codes = f"{format_description(exit_table(MEANING))}\n\n'swarmlab help plan' lists the exit codes of plan."
+    return "\n\n".join((_ABOUT, overview(), _HINT, format_topics(), flags, codes))
+
+
+def _topic_help(words: list[str]) -> str:
+    """Return the page of the manual that `words` name. Raises UsageError with related topics or commands."""
+    from swarmlab.cli.help_topics import format_topics, read_topic
+    from swarmlab.cli.hints import suggest_command, suggest_topics
+
+    if page := read_topic("-".join(words)):
+        return page
+    term = " ".join(words)
+    if term == "topics":
+        return format_topics()
+    hints = dict.fromkeys((suggest_command(words, list(BY_WORDS)), suggest_topics(term)))
+    raise UsageError(f"unknown command or help topic {quote(term)}{''.join(hints)}", "swarmlab")
 
 
 def version() -> str:

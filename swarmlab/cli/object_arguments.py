@@ -23,11 +23,11 @@ KINDS = {
 }
 #: {command: what --wait waits for}
 _UNTIL = {
-    "node drain": "no task of a service is left on them",
-    "node promote": "they take part in the consensus",
+    "node drain": "no service task is left on the nodes",
+    "node promote": "the nodes are Raft members",
     "node demote": "they are workers",
     "node rm": "the nodes are removed, which is immediate",
-    "node stop": "the nodes are down and all services have their tasks on other nodes",
+    "node stop": "the nodes are down and their tasks run elsewhere",
     "node start": "the nodes are ready",
     "service rollback": "the rollback is complete",
     "service rm": "all their tasks have ended",
@@ -60,8 +60,8 @@ def ps_arguments(parser: Parser) -> None:
 def inspect_arguments(parser: Parser) -> None:
     add_connection(parser)
     add_output(parser, "json")
-    parser.switch("--pretty", "the same as -o table")
-    parser.value("-f, --format", "TEMPLATE", "print each object with the fields of docker, such as '{{.Spec.Labels}}'")
+    parser.switch("--pretty", "same as -o table")
+    parser.value("-f, --format", "TEMPLATE", "format each object with a Go template, as in docker: '{{.Spec.Labels}}'")
     if _kind(parser) == "service":
         parser.switch("--defaults", "include default values that the spec does not set")
     add_names(parser)
@@ -70,7 +70,7 @@ def inspect_arguments(parser: Parser) -> None:
 def rm_arguments(parser: Parser) -> None:
     if _kind(parser) == "node":
         parser.switch("-f, --force", "remove nodes even if they are ready")
-        parser.switch("-y, --yes", "on a terminal, do not ask before a volume is abandoned")
+        parser.switch("-y, --yes", "do not ask for confirmation before abandoning a volume")
     add_change(parser)
 
 

@@ -1,12 +1,13 @@
 """Argument parser of one command, and the flags that several commands share."""
 
 import argparse
+import re
 import sys
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_table
-from swarmlab.formats.notation.errors import UsageError, quote, suggest_names
+from swarmlab.formats.notation.errors import UsageError, quote
 from swarmlab.formats.notation.numbers import count, memory, span, whole_number
 
 if TYPE_CHECKING:
@@ -39,29 +40,24 @@ class SingleValue(argparse.Action):
 class Parser(argparse.ArgumentParser):
     """Argument parser that suggests similar flags, accepts no abbreviations, and reads `--flag=false`."""
 
-    def __init__(self, prog: str, description: str, epilog: str = "") -> None:
-        super().__init__(
-            prog=prog,
-            description=description,
-            epilog=epilog,
-            allow_abbrev=False,
-            formatter_class=argparse.RawDescriptionHelpFormatter,
-        )
+    def __init__(self, prog: str, description: str) -> None:
+        super().__init__(prog=prog, description=description, allow_abbrev=False)
 
+        #: The words of the command, such as `node ls`.
+        self.command = prog.removeprefix("swarmlab").strip() or "run"
         #: Checks of several options together; each raises UsageError.
         self.checks: list[Callable[[argparse.Namespace], object]] = []
         #: Exit codes that mean something else for this command than for most; an empty text removes one.
         self.own_exits: dict[int, str] = {}
         #: Whether a flag with two different values is refused. Otherwise a warning says that the last one counts.
         self.refuses_repetitions = False
-        #: {flag that only similar commands have: why this one does not}
-        self.missing_flags: dict[str, str] = {}
         #: Functions that change the words before they are parsed.
         self.rewrites: list[Callable[[list[str]], list[str]]] = []
         #: How such a function has read a word; an error about the number of arguments ends with it.
         self.remark = ""
         #: {flag with one value: the one that was given}
         self._given: dict[argparse.Action, object] = {}
+        self._arguments: list[str] = []
         self.register("action", None, SingleValue)
 
     def check_repetition(self, action: argparse.Action, value: object) -> None:
@@ -82,6 +78,7 @@ class Parser(argparse.ArgumentParser):
         self._given.clear()
         for rewrite in self.rewrites:
             arguments = rewrite(arguments)
+        self._arguments = arguments
         # The rest of a command line cannot have flags in between.
         mixed = all(action.nargs not in (argparse.REMAINDER, argparse.PARSER) for action in self._actions)
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
@@ -96,7 +93,9 @@ class Parser(argparse.ArgumentParser):
 
     def format_usage(self) -> str:
         """Return `usage: PROG [flags] ARGUMENTS`."""
-        frames = {"+": "{}...", "?": "[{}]", "...": "[{}]"}
+        if self.usage:  # argparse stores it while it parses flags, because it then changes `nargs` of the arguments.
+            return f"usage: {self.usage}"
+        frames = {"+": "{}...", "?": "[{}]", "*": "[{}...]", "...": "[{}]"}
         shown = [
             frames.get(str(action.nargs), "{}").format(action.metavar or action.dest)
             for action in self._actions
@@ -105,10 +104,19 @@ class Parser(argparse.ArgumentParser):
         return " ".join(["usage:", self.prog, "[flags]", *shown]) + "\n"
 
     def format_help(self) -> str:
-        """Return usage, description, flags and exit codes, or another epilog."""
-        self.epilog = self.epilog or exit_table(self.exits())
-        self.usage = self.format_usage().removeprefix("usage: ").rstrip()
-        return super().format_help()
+        """Return usage, description, examples, flags and exit codes."""
+        from swarmlab.cli.help_examples import format_examples
+        from swarmlab.cli.help_screen import format_description
+
+        about = format_description(self.description or ""), format_examples(self.command)
+        parts = self.format_usage().rstrip(), *about, self.format_flags(), exit_table(self.exits())
+        return "\n\n".join(filter(None, parts)) + "\n"
+
+    def format_flags(self) -> str:
+        """Return the arguments and flags with their descriptions."""
+        from swarmlab.cli.help_screen import format_rows, group_rows
+
+        return "\n\n".join(format_rows(*group) for group in group_rows(self.command, self._actions).items())
 
     def exits(self) -> dict[int, str]:
         """Return the exit codes of this command with their meaning."""
@@ -126,21 +134,41 @@ class Parser(argparse.ArgumentParser):
         ]
 
     def error(self, message: str) -> NoReturn:
-        """Raise the error that argparse would print."""
+        """Raise the error that argparse would print, with a hint or an example."""
         # argparse reports this argument as missing, although it may be empty.
-        message = message.replace(", COMMAND ARG...", "")
-        unknown = message.partition("unrecognized arguments: ")[2].split(" ")[0].split("=")[0]
-        if unknown in self.missing_flags:
-            message = f"{unknown} has no meaning here: {self.missing_flags[unknown]}"
-        elif unknown.startswith("-"):
-            message = f"unknown flag {unknown}{suggest_names(unknown, self.flags())}"
-        elif unknown:
-            message = f"unexpected argument {quote(unknown)}"
-            if unknown.endswith((".yml", ".yaml")) and "--workload" in self.flags():
-                message += "; --workload takes one file, or a quoted glob such as 'stacks/*.yml'"
-        if self.remark and message.startswith(("unexpected argument", "the following arguments are required")):
-            message += f"; {self.remark}"
-        raise UsageError(message.removeprefix("argument "), self.prog)
+        message = message.replace(", COMMAND ARG...", "").removeprefix("argument ")
+        extra = message.partition("unrecognized arguments: ")[2].split()
+        if extra or message.startswith("the following arguments are required"):
+            remark = f"; {self.remark}" if self.remark else ""
+            # An unknown flag comes first, since it often causes the other two errors.
+            if flag := self._find_unknown_flag(extra or self._arguments):
+                message = f"unknown flag {flag}{self._advise(flag)}"
+            elif extra:
+                message = f"unexpected argument {quote(extra[0])}{remark or self._advise(f'<{extra[0]}>')}"
+            else:
+                message += remark or self._advise("<>")
+        elif message.startswith("--json: expected"):
+            message += ", a file; -o json prints JSON"
+        elif message.startswith("-o/--format: invalid choice"):
+            message += "; --output saves the results"
+        raise UsageError(message, self.prog)
+
+    def _find_unknown_flag(self, words: list[str]) -> str:
+        names, known = (word.partition("=")[0] for word in words if re.match("--?[A-Za-z]", word)), self.flags()
+        return next((name for name in names if name not in known and name[:2] not in known), "")
+
+    def _advise(self, word: str) -> str:
+        """Return the hint for a flag or an `<argument>`; without one, what the command accepts."""
+        from swarmlab.cli.help_examples import format_examples
+        from swarmlab.cli.help_screen import MOST_UNGROUPED
+        from swarmlab.cli.hints import suggest_usage
+
+        if hint := suggest_usage(self.command, word, self.flags()):
+            return hint
+        flags = [flag for flag in self.flags() if flag.startswith("--") and flag != "--help"]
+        listed = f"flags: {', '.join(flags)}" if word.startswith("-") and 0 < len(flags) <= MOST_UNGROUPED else ""
+        lines = self.format_usage().rstrip(), listed, format_examples(self.command, 1)
+        return "".join(f"\n{line}" for line in lines if line)
 
     def explain(self, text: str) -> None:
         """Add a paragraph to the description in the help text."""
@@ -206,13 +234,28 @@ def argparse_type(of: Callable[[str], object]) -> Callable[[str], object]:
 
 def add_connection(parser: Parser) -> None:
     """Add --socket."""
-    parser.value("--socket", "PATH", "control socket of the cluster (default $SWARMLAB_SOCKET, else that of this user)")
+    parser.value(
+        "--socket", "PATH", "control socket of the cluster (default $SWARMLAB_SOCKET, else the per-user socket)"
+    )
 
 
 def add_output(parser: Parser, default: str = "table", flag: str = "--output", dest: str = "output") -> None:
-    """Add -o. `flag` is its long name."""
+    """Add -o, whose long name is `flag`, and --json unless the command has its own."""
     what = f"output format: {', '.join(FORMATS)} (default {default})"
     parser.add_argument("-o", flag, dest=dest, choices=FORMATS, default=default, metavar="FORMAT", help=what)
+    if "--json" not in parser.flags():
+        parser.add_argument(
+            "--json", dest=dest, action="store_const", const="json", default=default, help="same as -o json"
+        )
+
+
+def output_path(text: str) -> str:
+    """Parse an --output that names a path. Print a note if it looks like a format, as which other commands read it."""
+    if text in FORMATS:
+        print(
+            f"Note: --output {text} writes to the path ./{text}; for the output format, use -o {text}", file=sys.stderr
+        )
+    return text
 
 
 def add_query(parser: Parser) -> None:
@@ -223,7 +266,7 @@ def add_query(parser: Parser) -> None:
 
 def add_results(parser: Parser, default: str = "table") -> None:
     """Add the flags of a command that takes some time to compute its results: -q, -o."""
-    parser.switch("-q, --quiet", "show no progress")
+    parser.switch("-q, --quiet", "suppress progress output")
     add_output(parser, default)
 
 
@@ -232,8 +275,8 @@ def add_template(parser: Parser) -> None:
     parser.value(
         "--format",
         "TEMPLATE",
-        "print each object with docker's placeholders, such as '{{.ID}}' or 'table {{.ID}}\\t{{.Name}}'; json: with "
-        "all of them",
+        "format each object with a Go template, as in docker: '{{.ID}}', 'table {{.ID}}\\t{{.Name}}', or json for all "
+        "fields",
     )
     parser.checks.append(_check_template)
 
@@ -248,13 +291,13 @@ def add_listing(parser: Parser, filters: str) -> None:
     """Add the flags of a list: --socket, -o, --format, -q, --filter, --no-trunc. `filters`: keys of --filter."""
     add_query(parser)
     add_template(parser)
-    parser.switch("-q, --quiet", "print only ids, one a line")
+    parser.switch("-q, --quiet", "print only ids, one per line")
     parser.many(
         "-f, --filter",
         "KEY=VALUE",
-        f"list only what matches; keys: {filters}. A repeated key matches any of its values",
+        f"filter the list; keys: {filters}. A repeated key matches any of its values",
     )
-    parser.switch("--no-trunc", "do not shorten ids and texts on a terminal")
+    parser.switch("--no-trunc", "do not truncate the output")
 
 
 def add_waiting(parser: Parser, until: str) -> None:
@@ -266,10 +309,10 @@ def add_waiting(parser: Parser, until: str) -> None:
         type=argparse_type(span),
         default=DEFAULT_TIMEOUT,
         metavar="DURATION",
-        help=f"end --wait with exit code 3 after this time; 0: never (default {DEFAULT_TIMEOUT})",
+        help=f"timeout of --wait, which then exits with 3; 0: no limit (default {DEFAULT_TIMEOUT})",
     )
     parser.switch("-d, --detach", "do not wait (default); --detach=false is the same as --wait")
-    parser.switch("-q, --quiet", "show no progress")
+    parser.switch("-q, --quiet", "suppress progress output")
     parser.checks.append(should_wait)
 
 
@@ -296,8 +339,8 @@ def scales(texts: Iterable[str], command: str) -> list[tuple[str, int]]:
 
 def add_page(parser: Parser) -> None:
     """Add `--page` and `--html`, which `laboratory/scene_page.py` handles."""
-    parser.switch("--page", "show the run in the browser, until Ctrl-C")
-    parser.value("--html", "FILE", "write the page to this file, which needs no server")
+    parser.switch("--page", "show the run in the web UI, until Ctrl-C")
+    parser.value("--html", "FILE", "save the web UI as a standalone HTML file")
 
 
 def add_limits(parser: Parser) -> None:
@@ -305,14 +348,15 @@ def add_limits(parser: Parser) -> None:
     parser.value(
         "--decision-timeout",
         "DURATION",
-        "end a strategy or plugin of yours whose call takes longer in real time (default 10s, or its deadline_seconds)",
+        "wall-clock timeout for one call to your strategy or plugin (default 10s, or its deadline_seconds)",
         span,
     )
+    parser.value("--run-timeout", "DURATION", "timeout for all calls to your code in one run (default: no limit)", span)
     parser.value(
-        "--run-timeout", "DURATION", "end it when all its calls in a run took longer (default: no limit)", span
-    )
-    parser.value(
-        "--memory-limit", "SIZE", "memory that it may use, such as 2g (default: half of the machine's)", memory
+        "--memory-limit",
+        "SIZE",
+        "memory limit for your code, such as 2g (default: half of the machine's memory)",
+        memory,
     )
 
 
@@ -321,18 +365,18 @@ def add_platform(parser: Parser) -> None:
     parser.value(
         "--platform",
         ("docker", "kubernetes", "swarmlab"),
-        "rules for failover and moves; in ab, also who places tasks (default: those of the workload)",
+        "orchestrator whose failover and moves are simulated; in ab, also its placement (default: the workload's)",
     )
 
 
 def add_skip_estimates(parser: Parser) -> None:
     """Add the flag that leaves out the slowest metrics."""
-    parser.switch("--skip-estimates", "leave out the metrics compaction and inflation, which are slow with plugins")
+    parser.switch("--skip-estimates", "skip the compaction and inflation metrics, which are slow with plugins")
 
 
 def add_move_time(parser: Parser) -> None:
     """Add `--move-time`."""
-    parser.value("--move-time", "DURATION", "time for which a task that moves loads both nodes (default 0)", span)
+    parser.value("--move-time", "DURATION", "migration time, during which a task loads both nodes (default 0)", span)
 
 
 def add_preemption_cost(parser: Parser) -> None:
@@ -347,9 +391,9 @@ def add_preemption_cost(parser: Parser) -> None:
         except api.InvalidSpec as error:
             raise ValueError(str(error)) from error
 
-    what = "with a queue: time that a preemption adds to a job; after a comma, to one of several tasks (default 0)"
+    what = "with a queue: run time that a preemption adds to a job; the second value is for multi-task jobs (default 0)"
     parser.value("--preemption-cost", "DURATION[,DURATION]", what, parse)
-    what = "a job that is stopped loses its progress since the last multiple of this running time (default: none)"
+    what = "checkpoint interval: a stopped job loses its progress since the last checkpoint (default: none)"
     parser.value("--checkpoint", "DURATION", what, span)
 
 

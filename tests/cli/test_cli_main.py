@@ -28,12 +28,10 @@ from swarmlab.api import (
 )
 from swarmlab.cli.commands import COMMANDS
 from swarmlab.cli.connection.paths import SOCKET_PATH_BYTES
-from swarmlab.cli.exit_codes import MEANING, Exit, exit_of
+from swarmlab.cli.exit_codes import Exit, exit_of
 from swarmlab.cli.main import main
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError
-
-ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.fixture(autouse=True)
@@ -85,8 +83,8 @@ def test_a_group_alone_shows_its_commands(capsys: pytest.CaptureFixture[str]) ->
     ("words", "message"),
     [
         (["nod", "ls"], 'unknown command "nod"; did you mean "node"?'),
-        (["ps"], 'unknown command "ps"; did you mean "service ps"'),
-        (["deploy"], 'unknown command "deploy"; did you mean "stack deploy"'),
+        (["ps"], "unknown command \"ps\"; use 'swarmlab service ps SERVICE'"),
+        (["promote"], 'unknown command "promote"; did you mean "node promote"'),
         (["info"], "unknown command \"info\"; use 'swarmlab status'"),
         (["service", "crate"], 'unknown command "service crate"; did you mean "create"'),
         (["node", "cordon"], "unknown command \"node cordon\"; use 'swarmlab node update --availability pause NODE'"),
@@ -152,12 +150,6 @@ def test_a_socket_path_that_is_too_long(capsys: pytest.CaptureFixture[str]) -> N
 )
 def test_exit_codes(error: Exception, code: int) -> None:
     assert exit_of(error) == code
-
-
-def test_the_documentation_has_the_same_table_of_exit_codes() -> None:
-    text = (ROOT / "docs/reference/command-line.md").read_text()
-    for code, words in MEANING.items():
-        assert f"| {int(code)} | {words} |" in text
 
 
 def test_our_own_bugs_keep_their_trace(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.cli.commands import COMMANDS
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.hints import suggest_usage
 from swarmlab.cli.parser import Parser
 from swarmlab.testing.job_conformance import job_conformance
 
@@ -74,5 +75,5 @@ def test_each_command_for_experiments_takes_a_queue_or_says_why_not():
         command.declare(parser)
         takes_strategy = {"--strategy", "--strategies", "--baseline"} & set(parser.flags())
         if parser.refuses_repetitions and takes_strategy and command.words not in ("record", "replay"):
-            assert "--queue" in {*parser.flags(), *parser.missing_flags}, command.words
-    assert "--queue has no meaning here" in run_command(["bench", "scheduler", "--queue", "easy"]).err
+            assert "--queue" in parser.flags() or "has no jobs" in suggest_usage(command.words, "--queue", ())
+    assert "has no jobs for a queue" in run_command(["bench", "scheduler", "--queue", "easy"]).err

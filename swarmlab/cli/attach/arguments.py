@@ -18,28 +18,26 @@ _WRITING_FLAGS = ("--auto", "--queue", "--deadline")
 
 
 def attach_arguments(parser: Parser) -> None:
-    """A Docker Swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab
-    explains, measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself
-    after a node has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image cannot
-    be read stay. A move starts the new task first, unless the task can write to a mount and its updates stop
-    first, or the service has the label swarmlab.rebalance.order=stop-first.
+    """On Docker Swarm, Docker's managers keep placing tasks, and the 'docker' command works as before. swarmlab
+    explains placements, exports metrics and previews changes. It moves running tasks on 'swarmlab rebalance apply', or
+    with --auto whenever a node joins or rejoins.
 
-    With --kube, the strategy also places pods, but only those that opt in. For a pod with the scheduling gate
+    By default, single-replica services, jobs, tasks with local data and tasks whose image cannot be inspected are not
+    movable. A move starts the new task first, unless the task has a writable mount and a stop-first update order, or
+    the service has the label swarmlab.rebalance.order=stop-first.
+
+    With --kube, the strategy also places the pods that opt in. For a pod with the scheduling gate
     swarmlab.io/placement, it suggests a node, which kube-scheduler checks. A pod with 'schedulerName: swarmlab' is
-    bound to its node at once. Only Deployments with the gate are moved. Of several instances, the one that holds the
-    Lease acts.
-
-      swarmlab attach --kube --read-only
-      swarmlab attach --kube staging --strategy binpack
+    bound directly. Only Deployments with the gate are moved. Multiple instances elect a leader through a Lease.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
-    parser.switch("--auto", "move tasks without a request")
-    parser.switch("--trial", "plan as with --auto, but only log the moves")
-    parser.switch("--only-labelled", "without a request, move only services with the label swarmlab.rebalance=auto")
+    parser.switch("--auto", "rebalance automatically")
+    parser.switch("--trial", "dry run of --auto: log the moves without making them")
+    parser.switch("--only-labelled", "limit automatic moves to services with the label swarmlab.rebalance=auto")
     parser.value(
         "--return-wait",
         "DURATION",
-        "how long automatic moves keep away from a node that has joined or returned (default 0s)",
+        "delay before automatic moves use a node that has joined or rejoined (default 0s)",
         span,
     )
     add_allowances(parser)
@@ -52,16 +50,18 @@ def attach_arguments(parser: Parser) -> None:
     parser.value(
         "--rollback-time",
         "DURATION",
-        "how long automatic moves leave a service alone after a deployment; 'docker service rollback' undoes a "
-        "deployment only before its first move (default 1h)",
+        "delay between a deployment and automatic moves of that service; 'docker service rollback' can undo a "
+        "deployment only before the first move (default 1h)",
         span,
     )
     add_kube(parser, "instead of a Docker Swarm, attach to")
-    parser.switch("--read-only", "with --kube: write nothing to the cluster; needs only the rights to list and watch")
+    parser.switch(
+        "--read-only", "with --kube: write nothing to the cluster; needs only the RBAC permissions list and watch"
+    )
     parser.value(
         "--deadline",
         "DURATION",
-        "with --kube: longest wait of a gated pod for the strategy; then kube-scheduler alone places it (default 30s)",
+        "with --kube: how long a gated pod waits for the strategy before kube-scheduler places it alone (default 30s)",
         _deadline,
     )
     parser.switch(
@@ -78,10 +78,10 @@ def attach_arguments(parser: Parser) -> None:
         "store budgets, plans and a copy of the settings here (default: /var/lib/swarmlab/attached for root, "
         "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state; with --kube, kubernetes/SERVER beside it)",
     )
-    parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
+    parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else the per-user socket)")
     add_strategies(
         parser,
-        " in shadow and in forecasts; with --kube, the pods that opt in",
+        " in shadow mode and dry runs, and with --kube the pods that opt in",
         "rebalance; spread if a plugin moves tasks",
     )
     parser.value(

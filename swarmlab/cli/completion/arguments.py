@@ -7,9 +7,9 @@ SHELLS = ("bash", "fish", "zsh")
 
 def completion_arguments(parser: Parser) -> None:
     parser.explain(
-        "Load it with\n"
+        "Load it with:\n"
         "  bash:  source <(swarmlab completion bash)\n"
         "  zsh:   source <(swarmlab completion zsh)\n"
         "  fish:  swarmlab completion fish | source"
     )
-    parser.add_argument("shell", choices=SHELLS)
+    parser.add_argument("shell", metavar="SHELL", choices=SHELLS, help=", ".join(SHELLS))

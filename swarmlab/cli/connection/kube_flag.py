@@ -8,11 +8,6 @@ from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import quote
 
 KUBE = "--kube"
-#: Why the other commands do not have the flag.
-ELSEWHERE = (
-    "it follows attach, status, explain, top, doctor, a command of rebalance, or 'sim place'; other commands use the "
-    "socket of a running 'swarmlab attach --kube'"
-)
 #: A quoted command that takes the flag: its words, and the rest.
 _COMMAND = re.compile(r"'(swarmlab (?:attach|status|explain|top|doctor|rebalance \w+))((?: [^']*)?)'")
 
@@ -34,7 +29,7 @@ def add_kube(parser: Parser, what: str = "use", *, beside_arguments: bool = Fals
         beside_arguments: The command takes arguments together with the flag. The word after the flag then is its
             value only if the kubeconfig has such a context.
     """
-    text = f"{what} the Kubernetes cluster of this context of the kubeconfig (default: of the current one)"
+    text = f"{what} the Kubernetes cluster of this kubeconfig context (default: the current one)"
     if beside_arguments:
         text += "; a word that names no context is an argument"
         parser.rewrites.append(partial(_separate_argument, parser))

@@ -10,14 +10,14 @@ NODES = 10
 
 
 def doctor_arguments(parser: Parser) -> None:
-    """Checks nodes, quorum, certificates, clocks, versions, plugins, the rebalancer, pending tasks, free disk
-    space, metrics, and the Docker Engine of this machine. On Kubernetes, it checks rights, the Lease, pods that
-    wait for swarmlab, followed hints, pods with what is not modelled, released or lacking pods and the version
-    instead of what only swarms have.
+    """Checks nodes, quorum, certificates, clocks, versions, plugins, the rebalancer, pending tasks, free disk space,
+    metrics and the local Docker Engine. On Kubernetes, the Swarm checks give way to RBAC permissions, the Lease, the
+    version, whether placement hints are followed, and pods that wait for swarmlab, use unsupported features, were
+    released or are missing.
     """
     parser.own_exits = {
         Exit.OK: "no error was found; there may be warnings",
-        Exit.ERROR: "an error was found, or no cluster answers",
+        Exit.ERROR: "an error was found, or the cluster is unreachable",
         Exit.UNREACHABLE: "",
     }
     add_query(parser)
@@ -46,7 +46,7 @@ def explain_arguments(parser: Parser) -> None:
 
     -o wide adds the formula by which the strategy orders nodes.
 
-    On Kubernetes, a WORD is a pod or a workload, as for kubectl: NAME, KIND/NAME, NAMESPACE/NAME or
+    On Kubernetes, a TARGET is a pod or a workload, as for kubectl: NAME, KIND/NAME, NAMESPACE/NAME or
     NAMESPACE/KIND/NAME. Without a namespace, that of the context is searched first, and then all others.
     """
     add_query(parser)
@@ -55,20 +55,20 @@ def explain_arguments(parser: Parser) -> None:
     parser.switch("--each", "for a SERVICE: explain each of its tasks")
     parser.argument(
         "tasks",
-        "WORD",
-        "task id or SERVICE.SLOT; SERVICE; from=NODE or to=NODE: tasks that were moved; plan: the last rebalance plans",
+        "TARGET",
+        "task id, SERVICE.SLOT or SERVICE; from=NODE or to=NODE for moved tasks; plan for the last rebalance plans",
         "+",
     )
 
 
 def violations_arguments(parser: Parser) -> None:
-    """Tasks can violate a term if the term, or the labels of a node, changed after they were placed."""
+    """A task can violate a rule if the rule or the node's labels changed after the task was placed."""
     parser.own_exits = {
         Exit.OK: "no violation, or --repair removes all",
         Exit.VIOLATED: "tasks violate a hard rule",
     }
     add_query(parser)
-    parser.switch("--repair", "show the moves that would end the violations; moves nothing")
+    parser.switch("--repair", "show the moves that would fix the violations (dry run)")
     parser.switch("--apply", "with --repair: start these moves, as 'rebalance apply' does")
     parser.value(
         "--check-index",

@@ -12,15 +12,15 @@ from swarmlab.cli.parser import Parser, add_waiting
 
 
 def drain_arguments(parser: Parser) -> None:
-    """They get no new tasks until 'swarmlab node update --availability active NODE'.
-    'swarmlab plan drain NODE' predicts where their tasks go.
+    """A drained node receives no tasks until 'swarmlab node update --availability active NODE'. For a dry run, use
+    'swarmlab plan drain NODE'.
     """
     add_change(parser)
 
 
 def stop_arguments(parser: Parser) -> None:
-    """Works with the workers of a cluster that 'swarmlab' started on this machine. They end at once with all their
-    tasks, as in a power failure.
+    """The workers and all their tasks stop immediately, as in a power failure. This works only in a local cluster,
+    started with 'swarmlab' or 'swarmlab run'.
     """
     add_change(parser)
 
@@ -29,12 +29,12 @@ def update_arguments(parser: Parser) -> None:
     parser.value(
         "--availability",
         ("active", "pause", "drain"),
-        "active (takes tasks), pause (takes no new tasks), drain (its tasks move to other nodes)",
+        "active (schedulable), pause (cordoned: no new tasks) or drain (tasks move to other nodes)",
     )
     parser.many("--label-add", "KEY=VALUE", "add or change a label; may be repeated")
     parser.many("--label-rm", "KEY", "remove a label; may be repeated")
-    parser.value("--role", ("worker", "manager"), "worker or manager")
-    add_waiting(parser, "all services have their tasks, with --availability drain on other nodes")
+    parser.value("--role", ("worker", "manager"), "role of the node")
+    add_waiting(parser, "all services have converged; after a drain, on other nodes")
     add_names(parser, None)
 
 

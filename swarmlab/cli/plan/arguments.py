@@ -6,8 +6,8 @@ from swarmlab.cli.stack.arguments import add_image_flags
 from swarmlab.formats.notation.numbers import count, cpus, memory, positive
 
 _ABOUT = """
-The manager simulates the change on a copy of the cluster's state, with the components that would carry it out.
-Nothing is changed. The prediction holds for the state with the index that it shows."""
+This is a dry run: the manager simulates the change on a copy of the cluster state, with its real scheduler and
+plugins. The prediction is valid for the state whose index it prints."""
 
 
 def _common(parser: Parser) -> None:
@@ -23,12 +23,14 @@ def deploy_arguments(parser: Parser) -> None:
     _common(parser)
     parser.value("--stack", "NAME", "name of the stack (default: the name of the file)")
     add_image_flags(parser)
-    parser.argument("files", "STACKFILE", "compose file, the keys of a later one count; - reads standard input", "+")
+    parser.argument(
+        "files", "STACKFILE", "Compose file, or - for standard input; later files override earlier ones", "+"
+    )
 
 
 def scale_arguments(parser: Parser) -> None:
     _common(parser)
-    parser.argument("scales", "SERVICE=N", "name or id of a service, and its new number of tasks", "+")
+    parser.argument("scales", "SERVICE=N", "service and its new number of replicas", "+")
 
 
 def drain_arguments(parser: Parser) -> None:
@@ -38,16 +40,14 @@ def drain_arguments(parser: Parser) -> None:
 
 def fail_node_arguments(parser: Parser) -> None:
     _common(parser)
-    parser.switch("--each", "predict the loss of each node by itself (N-1), one a line; without NODE for every node")
+    parser.switch("--each", "simulate the failure of each node separately (N-1); without NODE, of every node")
     parser.argument("nodes", "NODE", "name or id of a node", "*")
 
 
 def add_node_arguments(parser: Parser) -> None:
     _common(parser)
-    parser.value("--count", "N", "number of new nodes, all equal (default 1)", positive)
-    parser.value(
-        "--like", "NODE", "copy what no other flag sets from this node (default: the first node that is ready)"
-    )
+    parser.value("--count", "N", "number of identical nodes to add (default 1)", positive)
+    parser.value("--like", "NODE", "node to use as a template (default: the first ready node)")
     parser.value("--cpus", "N", "number of CPUs of each new node", cpus)
     parser.value("--memory", "SIZE", "memory of each new node, such as 16g", memory)
     parser.many("--label", "KEY=VALUE", "label of the new nodes, instead of those of --like; may be repeated")
@@ -56,5 +56,5 @@ def add_node_arguments(parser: Parser) -> None:
 
 def strategy_arguments(parser: Parser) -> None:
     _common(parser)
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
+    parser.many("--set", "KEY=VALUE", "strategy parameter; may be repeated")
     parser.argument("name", "NAME", "placement strategy")

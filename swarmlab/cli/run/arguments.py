@@ -1,4 +1,4 @@
-"""Flags of `swarmlab` without a command, and those that it shares with the node process."""
+"""Flags of `swarmlab` without a command, and those that it shares with the daemon."""
 
 import argparse
 from collections.abc import Iterable
@@ -16,8 +16,8 @@ OFF = "off"
 MOST_WORKERS, MOST_MANAGERS = 10_000, 100
 EXECUTORS = ("auto", "docker", "process", "sim")
 EXECUTOR_TEXT = (
-    "docker (containers), process (host processes), sim (simulated tasks), auto (docker if an Engine answers, else "
-    "process) (default auto)"
+    "docker (containers), process (host processes), sim (simulated) or auto (default: docker if an Engine is "
+    "reachable, else process)"
 )
 
 
@@ -26,16 +26,16 @@ def run_arguments(parser: Parser) -> None:
     add_strategies(parser)
     add_queue(parser)
     parser.value("--workers", "N", "number of workers (default 4)", whole_number(0, MOST_WORKERS))
-    parser.value("--executor", EXECUTORS, f"what runs tasks: {EXECUTOR_TEXT}")
+    parser.value("--executor", EXECUTORS, f"task executor: {EXECUTOR_TEXT}")
     parser.value("--sim-gpus", "N", "give each node of --executor sim N GPUs that tasks can share", whole_number(1, 64))
-    parser.value("--seed", "N", "seed of all random choices (default: a random one)", count)
-    parser.value("--stack", "FILE", "compose file to deploy at the start")
+    parser.value("--seed", "N", "random seed (default: random)", count)
+    parser.value("--stack", "FILE", "Compose file to deploy at startup")
     parser.value(
         "--state-dir",
         "DIR",
-        "store the cluster's state in this folder, so that it survives restarts (default: not stored)",
+        "persist the cluster state in this directory across restarts (default: in memory only)",
     )
-    parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
+    parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else the per-user socket)")
     parser.value(
         "--managers",
         "N",
@@ -53,9 +53,7 @@ def run_arguments(parser: Parser) -> None:
 
 def add_published_ports(parser: Parser, otherwise: str) -> None:
     """Add --publish-addr; `otherwise` describes its default."""
-    parser.value(
-        "--publish-addr", "IP", f"address at which the published ports of services are open (default {otherwise})"
-    )
+    parser.value("--publish-addr", "IP", f"bind address for published ports (default {otherwise})")
 
 
 def shadow_names(texts: Iterable[str]) -> tuple[str, ...]:
@@ -66,19 +64,14 @@ def shadow_names(texts: Iterable[str]) -> tuple[str, ...]:
 def add_strategies(parser: Parser, when: str = "", default: str = "spread") -> None:
     """Add the flags that choose strategies and plugins; `when` restricts --strategy."""
     parser.value("--strategy", "NAME|FILE:CLASS", f"strategy that places tasks{when} (default {default})")
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy, or PLUGIN.KEY=VALUE of a plugin; may be repeated")
+    parser.many("--set", "KEY=VALUE", "strategy parameter, or PLUGIN.KEY=VALUE of a plugin; may be repeated")
     parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
-    parser.value(
-        "--rebalance", "NAME", "strategy that plans moves (default: the placement strategy, if it plans moves)"
-    )
-    parser.many(
-        "--shadow", "NAME,NAME", "strategies that only simulate decisions, for comparison with 'swarmlab shadow ls'"
-    )
+    parser.value("--rebalance", "NAME", "rebalancing strategy (default: the placement strategy, if it plans moves)")
+    parser.many("--shadow", "NAME,NAME", "strategies to run in shadow mode; 'swarmlab shadow ls' compares them")
     parser.value(
         "--regret-sample",
         "SHARE",
-        "share of the plans, 0 to 1, to compare with the best possible plan in a separate process (default 0; "
-        "try 0.01)",
+        "fraction of plans, 0 to 1, to compare with the optimum in a separate process (default 0; try 0.01)",
         ratio,
     )
 
@@ -86,9 +79,11 @@ def add_strategies(parser: Parser, when: str = "", default: str = "spread") -> N
 def add_queue(parser: Parser, when: str = "") -> None:
     """Add the flags that choose the queue of a cluster; `when` restricts --queue."""
     parser.value(
-        "--queue", "NAME|FILE", f"queue that starts replicated jobs{when} (default: each task as soon as it fits)"
+        "--queue",
+        "NAME|FILE",
+        f"queue that starts replicated jobs{when} (default: each task starts as soon as it fits)",
     )
-    parser.value("--preemption-budget", "N", "most jobs that the queue preempts in ten minutes (default 100)", count)
+    parser.value("--preemption-budget", "N", "maximum number of preempted jobs in ten minutes (default 100)", count)
     parser.checks.append(_budget_needs_queue)
 
 
@@ -105,8 +100,8 @@ def add_docker_api(parser: Parser) -> None:
         f"serve Docker's API also over TLS at this address (default port {DOCKER_API_PORT}); needs the three files "
         "below",
     )
-    parser.value("--docker-api-ca", "FILE", "authority of the certificates that clients of --docker-api need, PEM")
-    parser.value("--docker-api-cert", "FILE", "certificate of this server, PEM")
+    parser.value("--docker-api-ca", "FILE", "CA certificate that verifies clients of --docker-api, PEM")
+    parser.value("--docker-api-cert", "FILE", "server certificate for --docker-api, PEM")
     parser.value("--docker-api-key", "FILE", "private key of --docker-api-cert, PEM")
 
 
@@ -115,9 +110,7 @@ def add_metrics(parser: Parser, otherwise: str) -> None:
     parser.value("--metrics", "ADDR", f"serve Prometheus metrics at HOST or HOST:PORT, or {OFF} (default {otherwise})")
     parser.value("--metrics-cert", "FILE", "serve metrics over HTTPS with this certificate, PEM")
     parser.value("--metrics-key", "FILE", "private key of --metrics-cert, PEM")
-    parser.value(
-        "--metrics-client-ca", "FILE", "serve metrics only to clients with a certificate of this authority, PEM"
-    )
+    parser.value("--metrics-client-ca", "FILE", "require client certificates signed by this CA for metrics, PEM")
 
 
 def add_log(parser: Parser) -> None:
@@ -125,10 +118,10 @@ def add_log(parser: Parser) -> None:
     parser.value(
         "--log-format",
         ("auto", "console", "json"),
-        "format of the log on standard error: console, json, auto (console on a terminal, else json) (default auto)",
+        "log format on standard error (default auto: console on a terminal, else json)",
     )
     parser.many(
         "--log-level",
-        "[PART=]LEVEL",
-        "log from this level on: debug, info, warning, error; scheduler=debug sets one part",
+        "[COMPONENT=]LEVEL",
+        "minimum log level: debug, info, warning or error; scheduler=debug sets it for one component",
     )

@@ -4,7 +4,7 @@ from swarmlab.cli.parser import Parser, add_query
 
 
 def ls_arguments(parser: Parser) -> None:
-    """Shadow strategies get the same input as the live one, but their decisions are not carried out. Columns,
+    """Shadow strategies get the same input as the live one, but their decisions are not applied. Columns,
     since the shadow strategy started:
 
       TASKS      tasks that the live strategy placed
@@ -17,8 +17,8 @@ def ls_arguments(parser: Parser) -> None:
 
 
 def set_arguments(parser: Parser) -> None:
-    """They run until the process of this manager ends. To keep them, start the cluster with --shadow. 'shadow ls'
-    shows the comparison with the live strategy.
+    """Shadow strategies run until this manager exits. To keep them across restarts, start the cluster with --shadow.
+    'shadow ls' compares them with the live strategy.
     """
     add_query(parser)
     parser.argument("names", "NAME", 'strategy, ./FILE.py:CLASS, or "NAME KEY=VALUE ..." with parameters', "+")

@@ -7,16 +7,20 @@ from swarmlab.cli.service.arguments import CONVERGED
 
 def add_image_flags(parser: Parser) -> None:
     """Add the flags about registries, which a deployment and its prediction share."""
-    parser.switch("--with-registry-auth", "let the nodes pull the image with the credentials of docker login")
+    parser.switch("--with-registry-auth", "send the registry credentials from 'docker login' to the nodes")
     parser.value(
         "--resolve-image",
         ("always", "changed", "never"),
-        "request the digests of all images (default), of those with a new name or tag, or of none",
+        "when to resolve image tags to digests; changed means a new name or tag (default always)",
     )
 
 
 def deploy_arguments(parser: Parser) -> None:
-    parser.many("-c, --compose-file", "FILE", "compose file; the keys of a later one count; - reads standard input")
+    parser.many(
+        "-c, --compose-file",
+        "FILE",
+        "Compose file, or - for standard input; if repeated, later files override earlier ones",
+    )
     parser.switch("--prune", "remove services of the stack that are not in the file")
     add_image_flags(parser)
     add_waiting(parser, CONVERGED)

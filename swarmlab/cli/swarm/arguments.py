@@ -19,8 +19,8 @@ ROLES = ("worker", "manager")
 
 
 def daemon_arguments(parser: Parser) -> None:
-    """The process manages this machine as a node of a swarm. 'swarm init' and 'swarm join' connect to its socket,
-    swarmlab.sock in the state directory. SIGTERM or Ctrl-C stops the process; containers continue to run.
+    """The daemon runs this machine as a node of a swarm. 'swarm init' and 'swarm join' connect to its socket,
+    swarmlab.sock in the state directory. SIGTERM or Ctrl-C stops the daemon, but containers keep running.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     _add_state_dir(parser)
@@ -34,19 +34,17 @@ def docker_env_arguments(parser: Parser) -> None:
 
 
 def init_arguments(parser: Parser) -> None:
-    """If no node process runs on this machine, the command starts one in the background, with the flags of
+    """If no daemon is running on this machine, the command starts one in the background. It accepts the flags of
     'swarmlab daemon'.
     """
     _add_target(parser)
     _add_addresses(parser)
     _add_availability(parser)
     parser.switch("--autolock", "require an unlock key after each restart of a manager")
-    parser.switch(
-        "--force-new-cluster", "after a lost quorum: continue with this manager alone and its copy of the state"
-    )
+    parser.switch("--force-new-cluster", "recover from a lost quorum, with this manager and its copy of the state")
     parser.many("--default-addr-pool", "CIDR", "address pool for networks; may be repeated (default 10.0.0.0/8)")
     parser.value(
-        "--default-addr-pool-mask-length", "N", "prefix length of the subnets from the pool (default 24)", count
+        "--default-addr-pool-mask-length", "N", "prefix duration of the subnets from the pool (default 24)", count
     )
     parser.value("--data-path-port", "PORT", "UDP port of overlay networks, from 1024 to 49151 (default 4789)", count)
     _add_settings(parser)
@@ -54,8 +52,8 @@ def init_arguments(parser: Parser) -> None:
 
 
 def join_arguments(parser: Parser) -> None:
-    """The token decides whether it becomes a worker or a manager. If no node process runs on this machine, the
-    command starts one in the background, with the flags of 'swarmlab daemon'.
+    """The token determines whether the node joins as a worker or a manager. If no daemon is running on this machine,
+    the command starts one in the background. It accepts the flags of 'swarmlab daemon'.
     """
     _add_target(parser)
     _add_addresses(parser)
@@ -90,7 +88,9 @@ def join_token_arguments(parser: Parser) -> None:
     parser.switch("--rotate", "replace the token; the old one becomes invalid")
     parser.switch("-q, --quiet", "print only the token")
     add_output(parser)
-    parser.add_argument("role", metavar="{worker,manager}", choices=ROLES)
+    parser.add_argument(
+        "role", metavar="{worker,manager}", choices=ROLES, help="role of the nodes that join with the token"
+    )
 
 
 def update_arguments(parser: Parser) -> None:
@@ -107,7 +107,7 @@ def unlock_key_arguments(parser: Parser) -> None:
 
 
 def ca_arguments(parser: Parser) -> None:
-    """--rotate replaces it, and then the certificates of all nodes."""
+    """--rotate replaces the root CA certificate, and then the certificates of all nodes."""
     add_connection(parser)
     parser.switch("--rotate", "replace the root certificate")
     parser.value("--ca-cert", "FILE", "with --rotate: new root certificate, PEM (default: a generated one)")
@@ -143,32 +143,34 @@ def _add_availability(parser: Parser) -> None:
     parser.value(
         "--availability",
         _AVAILABILITIES,
-        "active (takes tasks), pause (takes no new tasks), drain (has no tasks) (default active)",
+        "active (schedulable), pause (no new tasks) or drain (no tasks) (default active)",
     )
 
 
 def _add_settings(parser: Parser) -> None:
     parser.value("--cert-expiry", "DURATION", "validity of node certificates (default 2160h)", span)
-    parser.value("--dispatcher-heartbeat", "DURATION", "time between two heartbeats of a node (default 5s)", span)
+    parser.value("--dispatcher-heartbeat", "DURATION", "heartbeat interval of nodes (default 5s)", span)
     parser.value(
         "--task-history-limit",
         "N",
         "number of tasks to keep for each slot, the running one included (default 5)",
         count,
     )
-    parser.value("--snapshot-interval", "N", "most Raft log entries between two snapshots (default 10000)", count)
+    parser.value(
+        "--snapshot-interval", "N", "maximum number of Raft log entries between snapshots (default 10000)", count
+    )
     parser.value("--max-snapshots", "N", "number of old snapshots to keep; only 0 is supported", count)
 
 
 def _add_process(parser: Parser) -> None:
-    """Add the flags of a node process, apart from its directory and addresses."""
-    parser.value("--executor", EXECUTORS, f"what runs tasks: {EXECUTOR_TEXT}")
+    """Add the flags of a daemon, apart from its directory and addresses."""
+    parser.value("--executor", EXECUTORS, f"task executor: {EXECUTOR_TEXT}")
     parser.value("--hostname", "NAME", "name of the node (default: the host name of the machine)")
     add_published_ports(parser, "all addresses")
     parser.value(
         "--relay-addr",
         "IP[:PORT]",
-        "address for connections between nodes to published ports (default 0.0.0.0:7377, or the next free port)",
+        "address for routing mesh traffic between nodes (default 0.0.0.0:7377, or the next free port)",
     )
     add_strategies(parser, " in the cluster")
     add_queue(parser, " in the cluster")

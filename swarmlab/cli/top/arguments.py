@@ -5,9 +5,19 @@ from swarmlab.cli.parser import Parser, add_connection
 
 
 def top_arguments(parser: Parser) -> None:
-    """Keys: arrows select a node, Enter shows its tasks and then the output of one, Escape goes back, s sorts,
-    / filters, g shows all nodes as a map, d drains and a activates the selected node, r plans moves, p pauses
-    the rebalancer, ? lists all keys, q quits. Before it drains a node or moves tasks, it asks for confirmation.
+    """The command asks for confirmation before it drains a node or moves tasks. Keys:
+
+    arrows  select a node
+    Enter   show its tasks, then the logs of a task; Escape goes back
+    s       sort
+    /       filter
+    g       show all nodes as a map
+    d       drain the selected node
+    a       activate the selected node
+    r       plan moves
+    p       pause the rebalancer
+    ?       list all keys
+    q       quit
     """
     add_connection(parser)
     add_kube(parser, "show")

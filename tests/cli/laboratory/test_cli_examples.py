@@ -62,7 +62,7 @@ def test_the_copy_in_the_package_is_current(name, package):
 
 def test_the_wheel_has_the_examples_and_each_file_of_the_package():
     source = Path("source")
-    for name in ("swarmlab", "strategies", "plugins", "examples", "grafana"):
+    for name in ("swarmlab", "strategies", "plugins", "examples", "grafana", "docs"):
         shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("pyproject.toml", "README.md", "LICENSE", "docker-compose.monitoring.yml"):
         shutil.copy(ROOT / name, source)
@@ -73,5 +73,10 @@ def test_the_wheel_has_the_examples_and_each_file_of_the_package():
     assert not [path for path in source.rglob("*") if path.is_symlink()], "a ZIP archive would lose them"
     for name in ("examples", "grafana/dashboards", "grafana/prometheus", "grafana/provisioning"):
         assert files_in(Path("installed/swarmlab/cli/laboratory/repository", name)) == files_in(ROOT / name)
+    pages = {name for name in files_in(ROOT / "docs") if name.endswith(".md")}
+    assert pages <= files_in(Path("installed/swarmlab/cli/laboratory/repository/docs")).keys()
+    # -S hides the clone.
+    shown = subprocess.check_output([sys.executable, "-BSm", "swarmlab", "help", "workloads"], cwd="installed")
+    assert shown.startswith(b"# ")
     missing = files_in(source / "swarmlab").keys() - files_in(Path("installed/swarmlab")).keys()
     assert sorted(name for name in missing if not name.endswith(FOR_CHECKS)) == []

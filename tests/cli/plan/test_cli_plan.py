@@ -150,7 +150,7 @@ def test_help_shows_the_exit_codes_of_plan(words: list[str], capsys: pytest.Capt
         "  1    something would change, and every task would have a node",
         "  2    some tasks would have no node",
         "  130  stopped by Ctrl-C",
-        "  255  the prediction failed, for any reason: also a wrong command line or an old --check-index",
+        "  255  any failure, including a usage error or a stale --check-index",
     ]
 
 

@@ -23,23 +23,23 @@ BACKENDS = ("local", "ray")
 
 
 class _FormatOrFolder(argparse.Action):
-    """--output names a folder, as for `sim run`, unless its value is a format."""
+    """--output names a directory, as for `sim run`, unless its value is a format."""
 
     def __call__(self, _parser: object, options: argparse.Namespace, value: object, _flag: object = None) -> None:
         setattr(options, "output" if value in FORMATS else "results", value)
 
 
 def ab_arguments(parser: Parser) -> None:
-    """Baseline and candidates run the same workload in a simulated cluster, once for each seed. The result shows
-    how a candidate changes each metric, with a confidence interval, and a verdict: better, worse, same or
-    inconclusive. -o wide adds all metrics and explanations.
+    """Simulates a baseline and one or more candidates (the arms) on the same workload with several random seeds. The
+    report shows the change in each metric with a confidence interval, and a verdict: better, worse, same or
+    inconclusive. -o wide adds all metrics and explanations. 'swarmlab help ab-testing' is the guide.
     """
     parser.own_exits = {
-        Exit.OK: "no candidate is worse; with --gate: all gates passed",
-        Exit.ERROR: "failure, or a candidate is worse; with --gate: a gate failed, or more work is undone",
+        Exit.OK: "no candidate is worse; with --gate: all thresholds passed",
+        Exit.ERROR: "failure, or a candidate is worse; with --gate: a threshold failed, or more work is unfinished",
         Exit.INCONCLUSIVE: "inconclusive: more seeds or windows are needed",
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
-        Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; the reports have the finished seeds",
+        Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; reports cover the finished seeds",
     }
     parser.many(
         "--baseline",
@@ -50,42 +50,48 @@ def ab_arguments(parser: Parser) -> None:
     parser.value(
         "--cluster",
         "MACHINES",
-        "machines, such as 20x8cpu/32GiB, or a trace with machines (default: the machines of the workload)",
+        "nodes, such as 20x8cpu/32GiB, or a trace that defines them (default: the workload's)",
     )
-    parser.value("--baseline-cluster", "MACHINES", "machines or slurm.conf of the baseline only")
-    parser.many("--candidate-cluster", "MACHINES", "the same for the candidates; if repeated, a candidate for each")
+    parser.value("--baseline-cluster", "MACHINES", "nodes or slurm.conf for the baseline only")
+    parser.many(
+        "--candidate-cluster", "MACHINES", "nodes or slurm.conf for the candidate; repeat for several candidates"
+    )
     parser.many(
         "--workload",
         "TRACE",
-        "trace, generator or scenario; app-{seed}.csv is a file for each seed; if repeated, a comparison for each "
-        "(default: mixed tasks; with a queue, jobs; with an arm that moves tasks, services on nodes that fail)",
+        "trace, generator or scenario; app-{seed}.csv names one file per seed; repeat for several A/B tests (default:"
+        " mixed tasks; jobs if an arm has a queue; services on failing nodes if an arm moves tasks)",
     )
-    parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
-    parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
+    parser.value("--warmup", "DURATION", "exclude this initial simulated time from the metrics (default 0)", span)
+    parser.value(
+        "--horizon", "DURATION", "end the runs at this simulated time (default: the end of the workload)", span
+    )
     parser.many(
         "--set",
         "KEY=VALUE",
-        "parameter of baseline and candidates, PLUGIN.KEY=VALUE, or rebalancer.KEY=VALUE; may be repeated",
+        "strategy parameter, PLUGIN.KEY=VALUE or rebalancer.KEY=VALUE for all arms; may be repeated",
     )
     parser.many("--baseline-set", "KEY=VALUE", "parameter of the baseline only; may be repeated")
     parser.many("--candidate-set", "KEY=VALUE", "parameter of the candidates only; may be repeated")
     parser.many(
         "--sweep",
         "KEY=V,V,...",
-        "run a candidate for each value of a parameter, or a comparison for each value of {KEY} in --workload or "
-        "--cluster; if repeated, for each combination",
+        "parameter sweep: one candidate per value, or one A/B test per value of {KEY} in --workload or --cluster; "
+        "repeat for all combinations",
     )
-    parser.value("--rebalance", "NAME|FILE", "strategy that plans the moves of baseline and candidates")
-    parser.many("--baseline-rebalance", "NAME|FILE", "the same for the baselines; if repeated, a baseline for each")
-    parser.many("--candidate-rebalance", "NAME|FILE", "the same for the candidates; if repeated, a candidate for each")
-    parser.many("--plugin", "NAME|FILE", "plugin for baseline and candidates; may be repeated")
+    parser.value("--rebalance", "NAME|FILE", "rebalancing strategy for all arms")
+    parser.many(
+        "--baseline-rebalance", "NAME|FILE", "rebalancing strategy for the baseline; repeat for several baselines"
+    )
+    parser.many(
+        "--candidate-rebalance", "NAME|FILE", "rebalancing strategy for the candidate; repeat for several candidates"
+    )
+    parser.many("--plugin", "NAME|FILE", "plugin for all arms; may be repeated")
     parser.many("--baseline-plugin", "NAME|FILE", "plugin for the baseline only; may be repeated")
     parser.many("--candidate-plugin", "NAME|FILE", "plugin for the candidates only; may be repeated")
-    parser.value(
-        "--queue", "NAME|FILE", "queue of jobs for baseline and candidates (default: each job as soon as it fits)"
-    )
-    parser.many("--baseline-queue", "NAME|FILE", "queue for the baselines only; if repeated, a baseline for each")
-    parser.many("--candidate-queue", "NAME|FILE", "queue for the candidates only; if repeated, a candidate for each")
+    parser.value("--queue", "NAME|FILE", "job queue for all arms (default: each job starts as soon as it fits)")
+    parser.many("--baseline-queue", "NAME|FILE", "job queue for the baseline; repeat for several baselines")
+    parser.many("--candidate-queue", "NAME|FILE", "job queue for the candidate; repeat for several candidates")
     # As in releases in which they had one value.
     parser.set_defaults(workload=None, baseline=None, baseline_rebalance=None, baseline_queue=None)
     add_preemption_cost(parser)
@@ -94,54 +100,55 @@ def ab_arguments(parser: Parser) -> None:
     add_platform(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
-    parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")
+    parser.switch(
+        "--allow-new", "if a strategy or plugin does not exist at --baseline-ref, run the working copy and only report"
+    )
     parser.switch("--accept-metrics", "with --baseline-ref, use the candidate's objective and custom metrics")
     parser.value("--seeds", "N", "maximum number of seeds (default 30; with {seed}, all files)", seed_count)
     parser.value(
-        "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", seed_count
+        "--windows", "N", "split a trace into N time windows, one per seed, to get confidence intervals", seed_count
     )
     parser.value("--first-seed", "N", "first seed (default 1)", count)
-    parser.switch("--all-seeds", "run all seeds, even if the verdict is clear earlier")
+    parser.switch("--all-seeds", "disable early stopping, and run all seeds")
     parser.many(
         "--metric",
         "NAME",
-        "metric for the verdict; may be repeated (default: see 'swarmlab help ab-testing')",
+        "metric to use as the objective; may be repeated (default: see 'swarmlab help ab-testing')",
     )
     parser.many(
         "--gate",
-        "BOUND",
-        "limit such as 'pending_p99 <= +5%%'; may be repeated. Only the gates and undone work decide then",
+        "THRESHOLD",
+        "pass/fail threshold, such as 'pending_p99 <= +5%%'; only thresholds and unfinished work then decide the "
+        "verdict; may be repeated",
     )
-    parser.value("--floor", "PERCENT", "smallest change that counts (default 1)", percentage)
-    parser.value("--confidence", "PERCENT", "confidence level of all intervals together (default 95)", percentage)
+    parser.value("--floor", "PERCENT", "minimum effect size: smaller changes are ignored (default 1)", percentage)
+    parser.value("--confidence", "PERCENT", "joint confidence level of all intervals (default 95)", percentage)
     add_limits(parser)
-    parser.value("--jobs", "N", "number of processes (default: one for each processor)", whole_number(1, 10_000))
+    parser.value("--jobs", "N", "number of parallel processes (default: one per CPU)", whole_number(1, 10_000))
     parser.value("--backend", BACKENDS, "local (processes on this machine) or ray (a Ray cluster) (default local)")
-    parser.value("--markdown", "FILE", "write a report for a pull request to this file")
-    parser.value(
-        "--html", "FILE", "write a page with the verdict, a playable picture or Gantt chart, and plots to this file"
-    )
+    parser.value("--markdown", "FILE", "write a Markdown report for a pull request comment")
+    parser.value("--html", "FILE", "write an HTML report with the verdict, plots, and an animation or Gantt chart")
     parser.value("--paper", "DIR", "write figures as PDF and SVG, and the table as LaTeX and CSV, to this directory")
-    parser.value("--junit", "FILE", "write the verdicts as JUnit test results to this file")
+    parser.value("--junit", "FILE", "write the verdicts as JUnit XML")
     parser.value("--json", "FILE", "write the output of -o json to this file")
-    parser.value("--csv", "FILE", "write the metrics of each run to this file, a row for each workload, arm and seed")
-    parser.value("--openmetrics", "FILE", "write the metrics of all runs for Prometheus to this file")
+    parser.value("--csv", "FILE", "write the metrics as CSV, one row per workload, arm and seed")
+    parser.value("--openmetrics", "FILE", "write the metrics of all runs in OpenMetrics format, for Prometheus")
     add_grafana(parser)
     parser.many(
         "--export-label",
         "KEY=VALUE",
-        "with --openmetrics or --grafana: label of all series; may be repeated",
+        "with --openmetrics or --grafana: label for all series; may be repeated",
     )
-    parser.switch("--report-only", "end with exit code 0 for any verdict")
+    parser.switch("--report-only", "exit with 0 regardless of the verdict")
     parser.add_argument(
         "--output",
         action=_FormatOrFolder,
         default="table",
         metavar="DIR",
-        help="write the results of each arm and seed to this folder, with a row for each job; a format acts as for -o",
+        help="save the results of each arm and seed in this directory, with one row per job; a format name acts as -o",
     )
     parser.set_defaults(results=None)
-    parser.switch("-q, --quiet", "show no progress")
+    parser.switch("-q, --quiet", "suppress progress output")
     add_output(parser, flag="--format")
     parser.checks.append(_check)
 

@@ -8,17 +8,16 @@ STRATEGIES = "spread,rebalance"
 
 
 def rejoin_arguments(parser: Parser) -> None:
-    """Four workers run two services with 4 and 6 tasks. Worker 4 fails, its tasks are replaced on other nodes, and
-    the worker returns. A table shows the tasks on each node before the failure, after it and after the return,
-    and how many tasks were moved or restarted.
+    """Four workers run two services with 4 and 6 tasks. Worker 4 fails, its tasks are rescheduled, and the worker
+    rejoins. A table shows the tasks per node at each stage, and how many were moved or restarted.
     """
     parser.value("--strategies", "NAME,NAME", f"strategies to compare (default {STRATEGIES})")
-    parser.value("--executor", EXECUTORS, f"what runs tasks: {EXECUTOR_TEXT}")
-    parser.value("--image", "IMAGE", "Docker image that contains `sleep` (default: an image that swarmlab makes)")
-    parser.value("--seed", "N", "seed of all random choices (default: a random one)", count)
+    parser.value("--executor", EXECUTORS, f"task executor: {EXECUTOR_TEXT}")
+    parser.value("--image", "IMAGE", "Docker image that contains `sleep` (default: one that swarmlab builds)")
+    parser.value("--seed", "N", "random seed (default: random)", count)
     add_results(parser)
 
 
 def examples_arguments(parser: Parser) -> None:
-    """A clone of the repository has this folder already. A file that exists is never overwritten."""
-    parser.argument("folder", "DIR", "folder to write (default examples)", "?", "examples")
+    """A clone of the repository has this directory already. A file that exists is never overwritten."""
+    parser.argument("folder", "DIR", "directory to write (default examples)", "?", "examples")

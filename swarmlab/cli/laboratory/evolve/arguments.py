@@ -16,23 +16,21 @@ STAGES = ("1", "2", "3")
 
 
 def evaluate_arguments(parser: Parser) -> None:
-    """The candidate and a baseline run the same workload. The result is one score: 0.5 is as good as the baseline,
-    and higher is better. Its parts and the feedback help to write the next candidate.
-    A candidate that is invalid or far behind ends early. With --queue and no strategy, the queue is the candidate.
+    """The candidate and a baseline run the same workload. A score of 0.5 matches the baseline, and higher is better.
+    The output also has a breakdown and feedback for the next candidate. An invalid or much worse candidate is stopped
+    early. With --queue and no strategy, the queue is the candidate.
     """
     parser.own_exits = {
         Exit.OK: "the candidate is valid",
-        Exit.INVALID: "the candidate is refused, too slow or too large; or the workload or baseline is invalid",
+        Exit.INVALID: "the candidate is rejected or exceeds a limit, or the workload or baseline is invalid",
     }
     parser.argument("strategy", "FILE[:CLASS]", "strategy to evaluate; also the name of an installed one", "?")
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy, or QUEUE.KEY=VALUE; may be repeated")
+    parser.many("--set", "KEY=VALUE", "strategy parameter, or QUEUE.KEY=VALUE; may be repeated")
     parser.checks.append(_require_candidate)
     add_task(parser)
-    parser.value(
-        "--stage", STAGES, "last stage: 1 the contract on small clusters, 2 a few seeds, 3 all seeds (default 3)"
-    )
-    parser.switch("--held-out", "use seeds and a part of the workload that no other evaluation uses; for a final check")
-    parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
+    parser.value("--stage", STAGES, "last stage to run: 1 conformance checks, 2 a few seeds, 3 all seeds (default 3)")
+    parser.switch("--held-out", "use the held-out seeds and workload (the test set), for a final check")
+    parser.value("--jobs", "N", "number of parallel processes (default: one per CPU)", positive)
     add_results(parser)
 
 
@@ -44,18 +42,20 @@ def _require_candidate(options: argparse.Namespace) -> None:
 def add_task(parser: Parser) -> None:
     """Add the flags that describe what candidates are judged by."""
     parser.value("--workload", "TRACE", "trace, generator or scenario (default: tasks that fill a GPU cluster)")
-    parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
+    parser.value("--cluster", "MACHINES", "nodes, such as 20x8cpu/32GiB (default: the workload's)")
     parser.value("--held-out-workload", "TRACE", "workload of --held-out (default: the later half of a trace)")
     parser.value("--baseline", "NAME|FILE:CLASS", "strategy to compare with (default best-fit)")
-    parser.value("--queue", "NAME|FILE", "queue of jobs for the candidate; the default workload then has jobs")
+    parser.value("--queue", "NAME|FILE", "job queue for the candidate; the default workload then has jobs")
     parser.value(
         "--baseline-queue", "NAME|FILE", "queue of the baseline (default: easy if a queue is evaluated, else the same)"
     )
     add_preemption_cost(parser)
-    parser.many("--metric", "NAME", "metric to judge; may be repeated (default: see 'swarmlab help tuning')")
+    parser.many(
+        "--metric", "NAME", "metric to use as the objective; may be repeated (default: see 'swarmlab help tuning')"
+    )
     parser.value("--seeds", "N", "number of runs, each with another seed (default 4)", whole_number(1, 100_000))
-    parser.value("--decision-timeout", "DURATION", "maximum time of one decision (default 10s)", span)
-    parser.value("--run-timeout", "DURATION", "maximum time of all decisions of a run (default 1m)", span)
+    parser.value("--decision-timeout", "DURATION", "timeout for one decision (default 10s)", span)
+    parser.value("--run-timeout", "DURATION", "timeout for all decisions in one run (default 1m)", span)
     parser.value("--memory-limit", "SIZE", "maximum memory of the candidate (default 2g)", memory)
     parser.checks.append(_check_task)
 
@@ -68,15 +68,15 @@ def _check_task(options: argparse.Namespace) -> None:
 
 
 def new_arguments(parser: Parser) -> None:
-    """The folder has a first strategy, the task in words for a language model, and configurations for OpenEvolve,
-    ShinkaEvolve, SkyDiscover, GEPA and AlphaEvolve. They score each strategy with 'swarmlab evaluate' and the
-    flags that you give here. README.md in the folder has the commands that start a search.
+    """The directory contains an initial strategy, a prompt, and configurations for OpenEvolve, ShinkaEvolve,
+    SkyDiscover, GEPA and AlphaEvolve. These tools score each strategy with 'swarmlab evaluate' and the flags that you
+    pass here. The directory's README.md explains how to start a search.
     """
-    parser.own_exits = {Exit.CONFLICT: "the folder exists and is not empty"}
+    parser.own_exits = {Exit.CONFLICT: "the directory exists and is not empty"}
     _add_remembered_task(parser)
     parser.value("--model", "NAME", f"language model (default {MODEL})")
-    parser.value("--api-base", "URL", f"its API, which must be compatible with OpenAI's (default {API_BASE})")
-    parser.add_argument("folder", metavar="DIR", type=Path, help="folder to create")
+    parser.value("--api-base", "URL", f"base URL of an OpenAI-compatible API (default {API_BASE})")
+    parser.add_argument("folder", metavar="DIR", type=Path, help="directory to create")
 
 
 def _add_remembered_task(parser: Parser) -> None:

@@ -12,10 +12,10 @@ def new_arguments(parser: Parser) -> None:
     kinds = parser.add_mutually_exclusive_group()
     for kind, what in (
         ("strategy", "create a placement strategy (default)"),
-        ("filter", "create a plugin that excludes nodes"),
+        ("filter", "create a plugin that filters nodes"),
         ("score", "create a plugin that scores nodes"),
         ("rebalance", "create a plugin that moves running tasks"),
-        ("affinity", "create a plugin that keeps tasks together or apart"),
+        ("affinity", "create an affinity or anti-affinity plugin"),
         ("observe", "create a plugin that observes decisions"),
         ("queue", "create a queue, which decides when jobs start"),
     ):
@@ -25,30 +25,31 @@ def new_arguments(parser: Parser) -> None:
         "--package", dest="package", action="store_true", default=True, help="create an installable package (default)"
     )
     shapes.add_argument(
-        "--file", dest="package", action="store_false", help="create a single file and its test in this folder"
+        "--file",
+        dest="package",
+        action="store_false",
+        help="create a single file and its test in the current directory",
     )
     parser.argument("name", "NAME", "name of the strategy, plugin or queue: lower-case words joined by '-'")
 
 
 def check_arguments(parser: Parser) -> None:
-    """For a check that fails, the smallest cluster that shows the fault is printed. A queue is tried on
-    small workloads of jobs. Moves that the rebalancer would refuse are listed as a warning. So is an error
-    on an unusual cluster, such as one without tasks, or with a node without CPUs.
+    """The checks run on small random clusters, or on small job workloads for a queue. A failed check prints the
+    smallest cluster that reproduces it. Moves that the rebalancer would reject are warnings, as are errors in edge
+    cases such as a cluster without tasks or a node without CPUs.
 
-    With --scenario or --workload, the command runs that, and checks some of its states and random variations
-    of them. These keep your names, labels and usage.
-
-      swarmlab plugin check ./mine.py --scenario cluster.yml
+    With --scenario or --workload, the command checks states from that simulation and random variations of them, which
+    keep your names, labels and usage.
     """
     parser.own_exits = {Exit.OK: "all checks passed", Exit.ERROR: "failure, or a check failed"}
     _subject(parser)
     parser.argument("subject", "NAME|FILE[:CLASS]", "strategy, plugin or queue", "?")
-    parser.value("--queue", "NAME|FILE", "queue to check, also with the strategy or plugin that is named")
+    parser.value("--queue", "NAME|FILE", "job queue to check, alone or with the given strategy or plugin")
     parser.checks.append(_require_subject)
     parser.value("--cases", "N", "number of random clusters or variations for each check (default 60)", count)
-    parser.value("--seed", "N", "seed of all random choices (default 0)", count)
+    parser.value("--seed", "N", "random seed (default 0)", count)
     parser.many("--allow", "CHECK", "check that may fail, such as all-placed; may be repeated")
-    parser.switch("--strict", "fail for an error on an unusual cluster, too")
+    parser.switch("--strict", "treat errors on edge-case clusters as failures")
     add_limits(parser)
     add_output(parser)
 
@@ -66,25 +67,26 @@ def trace_arguments(parser: Parser) -> None:
     parser.argument("subject", "NAME|FILE[:CLASS]", "strategy or plugin")
     parser.set_defaults(queue=None)
     parser.value(
-        "--seed", "N", "use a random cluster with this seed (default: three equal nodes), or run with it", count
+        "--seed",
+        "N",
+        "seed for a random cluster (default: three identical nodes), or for the scenario or workload",
+        count,
     )
-    parser.switch(
-        "--vary", "instead of the run, show one random variation of a state of it, as 'plugin check' has them"
-    )
+    parser.switch("--vary", "trace one random variation of a state of the run, as 'plugin check' generates them")
     add_output(parser)
 
 
 def test_arguments(parser: Parser) -> None:
     parser.own_exits = {Exit.OK: "all tests passed", Exit.ERROR: "failure, or a test failed"}
-    parser.argument("path", "PATH", "folder or test file (default: this folder)", "?", default=".")
+    parser.argument("path", "PATH", "directory or test file (default: the current directory)", "?", default=".")
 
 
 def ls_arguments(parser: Parser) -> None:
-    """If a cluster runs, the list shows its strategies and plugins. STATE names hooks that fail, and whether the
-    cluster still calls them. If no cluster runs, the list shows what is installed on this machine.
+    """If a cluster is running, lists its strategies and plugins; STATE shows failing hooks, and whether they are still
+    called. Otherwise, lists what is installed on this machine.
     """
     add_query(parser)
-    parser.switch("-q, --quiet", "print only names, one a line")
+    parser.switch("-q, --quiet", "print only names, one per line")
 
 
 def reload_arguments(parser: Parser) -> None:
@@ -100,15 +102,13 @@ def _subject(parser: Parser) -> None:
     parser.many(
         "--set",
         "KEY=VALUE",
-        "parameter of the strategy, PLUGIN.KEY=VALUE, or for a run rebalancer.KEY=VALUE; may be repeated",
+        "strategy parameter, PLUGIN.KEY=VALUE, or for a run rebalancer.KEY=VALUE; may be repeated",
     )
-    parser.value("--scenario", "FILE", "scenario with your own cluster")
-    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see 'swarmlab help workloads'")
+    parser.value("--scenario", "FILE", "scenario file that describes your cluster")
+    parser.value("--workload", "TRACE", "file, directory or generator, and transforms: see 'swarmlab help workloads'")
+    parser.value("--cluster", "NODES", "with --workload: nodes, such as 10x16cpu/64GiB (default: the workload's)")
     parser.value(
-        "--cluster", "NODES", "with --workload: machines, such as 10x16cpu/64GiB (default: those of the trace)"
-    )
-    parser.value(
-        "--horizon", "DURATION", "with --workload: end at this virtual time (default: the end of the trace)", span
+        "--horizon", "DURATION", "with --workload: end at this simulated time (default: the end of the trace)", span
     )
     parser.checks.append(_check_run_flags)
 

@@ -9,12 +9,12 @@ from swarmlab.formats.notation.numbers import span
 
 
 def record_arguments(parser: Parser) -> None:
-    """The file has a snapshot of the state, all later changes, and the time of each decision, until --for ends or
-    Ctrl-C. 'swarmlab replay FILE' repeats the decisions. The file contains no secrets, configs, keys or tokens;
-    environment, commands and arguments of containers only with --environment.
+    """Records a snapshot of the state, all later changes and the time of each decision, until --for elapses or you
+    press Ctrl-C. 'swarmlab replay FILE' replays it. Secrets, configs, keys and tokens are redacted. So are the
+    environment, commands and arguments of containers, unless you pass --environment.
 
-    --state-dir records the stored changes of a stopped cluster since its last snapshot. Such a file
-    has no times of decisions: use it with 'replay --strategy', or as a workload.
+    --state-dir exports the changes of a stopped cluster since its last snapshot. Such a recording has no decision
+    times, so use it with 'replay --strategy' or as a workload.
     """
     parser.own_exits = {Exit.OK: "success, also after Ctrl-C", Exit.INTERRUPTED: ""}
     add_connection(parser)
@@ -24,7 +24,7 @@ def record_arguments(parser: Parser) -> None:
     parser.value("--state-dir", "DIR", "record from the state directory of a stopped cluster or manager")
     parser.value("--strategy", "NAME|FILE:CLASS", "with --state-dir: strategy that the cluster used (default spread)")
     parser.checks.append(_names_its_strategy)
-    parser.switch("-q, --quiet", "show no progress")
+    parser.switch("-q, --quiet", "suppress progress output")
 
 
 def _names_its_strategy(options: argparse.Namespace) -> None:
@@ -35,14 +35,13 @@ def _names_its_strategy(options: argparse.Namespace) -> None:
 
 
 def replay_arguments(parser: Parser) -> None:
-    """The recorded strategy gets the same input again, and each decision is compared with the recorded one.
-    --strategy or --queue simulates the recorded time with another one instead: the same requests, node failures and
-    lifetimes of tasks.
+    """Runs the recorded strategy on the recorded input, and compares each decision with the original. --strategy or
+    --queue instead simulates another policy with the same requests, node failures and task lifetimes.
     """
     parser.own_exits = {Exit.OK: "all decisions are the same", Exit.ERROR: "failure, or a decision differs"}
     add_output(parser)
-    parser.value("--strategy", "NAME|FILE:CLASS", "simulate the recorded time with this strategy")
-    parser.value("--queue", "NAME|FILE", "simulate the recorded time with this queue of jobs")
+    parser.value("--strategy", "NAME|FILE:CLASS", "simulate the recorded period with this strategy")
+    parser.value("--queue", "NAME|FILE", "simulate the recorded period with this job queue")
     parser.many("--set", "KEY=VALUE", "parameter of --strategy, or QUEUE.KEY=VALUE of --queue; may be repeated")
     parser.many("--shadow", "NAME,NAME", "compare each decision with those of these strategies")
     add_page(parser)

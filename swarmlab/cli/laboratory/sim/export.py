@@ -35,13 +35,13 @@ def add_export(parser: Parser) -> None:
     parser.value(
         "--export-every",
         "DURATION",
-        "with --export or --grafana: virtual time between two samples (default 15s, in long runs up to 4m)",
+        "with --export or --grafana: sample interval in simulated time (default 15s, in long runs up to 4m)",
         span,
     )
     parser.value(
         "--export-start", "TIME", "with --export: start time of the run in the file (default 2026-01-01T00:00Z)", moment
     )
-    parser.many("--export-label", "KEY=VALUE", "with --export or --grafana: label of all series; may be repeated")
+    parser.many("--export-label", "KEY=VALUE", "with --export or --grafana: label for all series; may be repeated")
     parser.checks.append(_check)
 
 

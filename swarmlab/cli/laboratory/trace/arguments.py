@@ -5,7 +5,7 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count
 
 _WORKLOAD = (
-    "WORKLOAD is a file or folder, FORMAT:PATH, or a generator such as poisson:rate=5/s,lifetime=10m. ' + ' joins\n"
+    "WORKLOAD is a file or directory, FORMAT:PATH, or a generator such as poisson:rate=5/s,lifetime=10m. ' + ' joins\n"
     "several workloads; transforms follow after '|': 'azure:DIR | slice:0h-24h | thin:0.5'. 'swarmlab trace import'\n"
     "lists the formats, 'swarmlab trace generate' the generators and transforms. See also 'swarmlab help workloads'."
 )
@@ -14,22 +14,22 @@ _WORKLOAD = (
 def import_arguments(parser: Parser) -> None:
     parser.explain(_WORKLOAD)
     parser.explain(
-        "If FILE ends in .json or .json.gz, it becomes one JSON document; in .csv, one table; else a folder of tables."
+        "FILE is written as JSON (.json, .json.gz), as one table (.csv), or otherwise as a directory of tables."
     )
     _seed(parser)
     parser.switch("--strict", "write nothing if a row cannot be read; exit code 7")
     parser.argument("workload", "WORKLOAD", "workload to convert; without it, list the formats", "?")
-    parser.argument("file", "FILE", "file or folder to write", "?")
+    parser.argument("file", "FILE", "file or directory to write", "?")
     parser.checks.append(_both)
 
 
 def generate_arguments(parser: Parser) -> None:
-    """GENERATOR is NAME:KEY=VALUE,..., with transforms after '|'. The same text and seed give the same file. If
-    FILE ends in .json or .json.gz, it becomes one JSON document; in .csv, one table; else a folder of tables.
+    """GENERATOR is NAME:KEY=VALUE,..., with transforms after '|'. The output is reproducible for a given seed. FILE is
+    written as JSON (.json, .json.gz), as one table (.csv), or otherwise as a directory of tables.
     """
     _seed(parser)
     parser.argument("workload", "GENERATOR", "generator to use; without it, list generators and transforms", "?")
-    parser.argument("file", "FILE", "file or folder to write", "?")
+    parser.argument("file", "FILE", "file or directory to write", "?")
     parser.checks.append(_both)
 
 
@@ -38,7 +38,7 @@ def info_arguments(parser: Parser) -> None:
     parser.value(
         "--cluster",
         "MACHINES",
-        "compare the demand with these machines, such as 100x16cpu/64GiB (default: those of the workload)",
+        "compare the demand with these nodes, such as 100x16cpu/64GiB (default: the workload's)",
     )
 
 
@@ -54,7 +54,7 @@ def _reading(parser: Parser) -> None:
 
 
 def _seed(parser: Parser) -> None:
-    parser.value("--seed", "N", "seed of all random choices (default 0)", count)
+    parser.value("--seed", "N", "random seed (default 0)", count)
 
 
 def _both(options: object) -> None:

@@ -1,0 +1,42 @@
+"""`swarmlab help TOPIC`: the pages of the manual, which the package includes."""
+
+import re
+from pathlib import Path
+from textwrap import fill
+
+from swarmlab.cli.laboratory.shipped_files import find_shipped
+
+#: Directories of the manual in reading order; `docs` itself has the table of contents.
+_PARTS = ("docs", "start", "guides", "research", "operations", "reference", "internals")
+
+
+def list_topics() -> dict[str, Path]:
+    """Return {topic: its page}."""
+    return {_to_topic(page.name): page for page in sorted(find_shipped("docs").rglob("*.md"))}
+
+
+def read_topic(name: str) -> str | None:
+    """Return the page of a topic, or of a link such as `../guides/plugins.md#hooks`; None if there is none."""
+    page = list_topics().get(_to_topic(name))
+    return None if page is None else re.sub(r"(?m)^<!-- .* -->\n+", "", page.read_text(encoding="utf-8")).rstrip()
+
+
+def search_topics(term: str) -> list[str]:
+    """Return the topics that have `term` in a heading."""
+    heading = re.compile(rf"(?im)^#+ .*\b{re.escape(term)}")
+    return [topic for topic, page in list_topics().items() if heading.search(page.read_text(encoding="utf-8"))]
+
+
+def format_topics() -> str:
+    """Return the list of topics for the main help screen."""
+    topics, lines = list_topics(), ["Manual ('swarmlab help TOPIC' prints a page)"]
+    for part in _PARTS:
+        names = ", ".join(topic for topic, page in topics.items() if page.parent.name == part)
+        title = "contents" if part == "docs" else part
+        lines.append(fill(f"  {title + ':':<11} {names}", 80, subsequent_indent=" " * 14, break_on_hyphens=False))
+    return "\n".join(lines)
+
+
+def _to_topic(name: str) -> str:
+    stem = Path(name.partition("#")[0]).name.removesuffix(".md").lower()
+    return "manual" if stem == "readme" else stem

@@ -1,0 +1,75 @@
+"""Help screens: examples, groups of flags, and the pages of the manual."""
+
+import ast
+import re
+import shlex
+from pathlib import Path
+
+from command_line import run_command
+
+from swarmlab.cli.commands import COMMANDS, FIRST_WORDS
+from swarmlab.cli.help_examples import EXAMPLES
+from swarmlab.cli.help_screen import MOST_UNGROUPED, group_rows
+from swarmlab.cli.help_topics import list_topics
+from swarmlab.cli.main import build_call
+from swarmlab.cli.parser import Parser
+
+ROOT = Path(__file__).parents[2]
+PAGE_PATH = re.compile(r"docs/[\w/-]+\.md")
+
+
+def test_examples_parse_and_their_files_exist():
+    for words, examples in EXAMPLES.items():
+        screen = run_command(["help", *words.split()]).out
+        for line in (f"{words} {rest}".strip() for rest in examples.values()):
+            assert f"  swarmlab {line}\n" in screen
+            assert build_call(shlex.split(line)).command.words == words
+            for path in re.findall(r"examples/\S+", line):
+                assert (ROOT / path).exists()
+                assert "'swarmlab demo examples'" in screen
+
+
+def test_each_flag_is_in_a_short_group_and_in_the_reference():
+    page = (ROOT / "docs/reference/commands.md").read_text()
+    for command in COMMANDS:
+        parser = Parser(f"swarmlab {command.words}", "")
+        command.declare(parser)
+        assert max(map(len, group_rows(command.words, parser._actions).values())) <= MOST_UNGROUPED, command.words
+        section = page.partition(f"### {parser.prog}\n")[2].partition("\n#")[0]
+        flags = {flag for flag in parser.flags() if flag.startswith("--")} - {"--help"}
+        assert flags <= set(re.findall(r"--[\w-]+", section)), command.words
+        assert not PAGE_PATH.search(parser.format_help())
+
+
+def test_usage_shows_optional_and_repeated_arguments():
+    assert run_command(["help", "sim", "run"]).lines[0].endswith(" [WORKLOAD]")
+    assert run_command(["node", "help", "rm"]).lines[0].endswith(" NODE...")
+
+
+def test_each_page_is_a_topic():
+    topics = list_topics()
+    assert len(topics) == len(list(ROOT.glob("docs/**/*.md")))
+    assert not topics.keys() & set(FIRST_WORDS)
+    listed = run_command(["help"]).out.partition("\nManual")[2].partition("\n\n")[0]
+    for topic, page in topics.items():
+        assert topic in re.findall(r"[\w-]+", listed)
+        assert run_command(["help", topic]).lines[0] == re.search("(?m)^# .*", page.read_text())[0]
+
+
+def test_a_link_or_a_heading_leads_to_its_topic():
+    assert run_command(["help", "../reference/command-line.md#syntax"]).lines[0] == "# Command line"
+    result = run_command(["help", "exit", "codes"])
+    assert result.code == 2
+    assert "command-line" in result.err
+
+
+def test_messages_point_to_topics_and_not_to_files_of_the_repository():
+    known = {*list_topics(), *FIRST_WORDS}
+    for path in (path for name in ("swarmlab", "strategies", "plugins") for path in (ROOT / name).rglob("*.py")):
+        source = path.read_text()
+        assert set(re.findall(r"swarmlab help ([a-z-]+)", source)) <= known, path
+        if PAGE_PATH.search(source):
+            nodes = list(ast.walk(ast.parse(source)))
+            docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+            strings = [str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
+            assert not list(filter(PAGE_PATH.search, strings)), path
