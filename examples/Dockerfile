@@ -5,7 +5,7 @@
 ARG BASE=python:3.12-slim
 FROM ${BASE} AS build
 
-# For a build without the registry of Python packages: a folder with wheels, and PIP_NO_INDEX=1.
+# To build without a package index, pass a directory with wheels and PIP_NO_INDEX=1.
 ARG PIP_FIND_LINKS
 ARG PIP_NO_INDEX
 # Extras of the package. examples/kubernetes/attach.yml needs `kubernetes`.
@@ -24,5 +24,5 @@ VOLUME /state
 EXPOSE 9377
 HEALTHCHECK --interval=20s --start-period=60s CMD ["python3", "-S", "-c", "from http.client import HTTPConnection as C; c = C('127.0.0.1', 9377, timeout=5); c.request('GET', '/healthz'); raise SystemExit(c.getresponse().status != 200)"]
 
-# The process begins as root, takes the group of Docker's socket, and gives root up.
+# The process starts as root, joins the group of Docker's socket, and drops its root privileges.
 ENTRYPOINT ["sh", "-c", "exec setpriv --reuid 65534 --regid 65534 --groups \"$(stat -c %g /var/run/docker.sock)\" --no-new-privs swarmlab attach --state-dir /state --metrics 0.0.0.0 \"$@\"", "--"]

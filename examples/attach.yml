@@ -1,5 +1,5 @@
 # Rebalances the swarm that it runs on: docker stack deploy -c examples/attach.yml swarmlab
-# The image is that of examples/Dockerfile. docs/guides/docker-swarm.md explains what moves.
+# Build the image from examples/Dockerfile. `swarmlab help docker-swarm` explains which tasks are movable.
 version: "3.8"
 
 services:

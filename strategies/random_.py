@@ -20,7 +20,7 @@ class Random(Strategy):
         return place_in_turn(groups, view, _place_randomly)
 
     def formula(self) -> str:
-        return "every node with room is equally likely"
+        return "every feasible node is equally likely"
 
 
 def _place_randomly(group: Group, view: ClusterView) -> Placement | None:

@@ -40,7 +40,7 @@ def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: 
     [(moves, gain, command)] = re.findall(r"A node returns.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
-    assert f"at the price of {moves} moves" in report
+    assert f"at the cost of {moves} moves" in report
     assert re.findall(r"(?m)^CPU imbalance .* -([\d.]+)%", report) == [gain]
 
 

@@ -96,6 +96,20 @@ FORBIDDEN_MODULES = {"asyncio", "socket", "uuid", "threading", "multiprocessing"
 RESTRICTED = {"time": set[str](), "random": {"Random"}, "datetime": {"timedelta", "UTC", "timezone", "datetime"}}
 FORBIDDEN_CALLS = {"open", "hash", "id", "input", "print", "breakpoint"}
 FORBIDDEN_METHODS = {("datetime", "now"), ("datetime", "utcnow"), ("datetime", "today")}
+#: {wording that users do not search for: the standard term}
+STANDARD_TERMS = {
+    "undone work|work undone": "unfinished work",
+    "plain form": "object API",
+    "over columns": "vectorized API",
+    "process of plugins": "plugin process",
+    "node process(es)?(?! has stopped, and may restart)": "daemon",  # Managers compare this text of older workers.
+    "virtual address(es)?": "virtual IP",
+    "folders?": "directory",
+    "gates? (is|are) (kept|broken)": "a threshold passes or fails",
+    "may be chance": "not statistically significant",
+    "mend(s|ed)?": "fix",
+    "(colour|behaviour|neighbour|licence|utilisation)s?": "American spelling",
+}
 
 MODULES = sorted(
     path
@@ -123,12 +137,15 @@ class Facts(NamedTuple):
     calls: list[tuple[int, str]]
     #: (line, name, attribute)
     attributes: list[tuple[int, str, str]]
+    #: String literals of several words, except docstrings.
+    messages: list[tuple[int, str]]
 
 
 @cache
 def _facts(path: Path) -> Facts:
     """Return the facts of a module. Its syntax tree is not kept."""
-    found = Facts([], [], [])
+    found = Facts([], [], [], [])
+    docstrings = set[ast.AST]()
     for node in ast.walk(ast.parse(path.read_text())):
         match node:
             case ast.Import(names=names):
@@ -141,6 +158,10 @@ def _facts(path: Path) -> Facts:
                 found.calls.append((node.lineno, name))
             case ast.Attribute(value=ast.Name(id=name), attr=member):
                 found.attributes.append((node.lineno, name, member))
+            case ast.Expr(value=value):
+                docstrings.add(value)
+            case ast.Constant(value=str(text)) if " " in text and node not in docstrings:
+                found.messages.append((node.lineno, text))
     return found
 
 
@@ -340,6 +361,21 @@ def test_no_text_or_list_is_multiplied_by_a_condition() -> None:
     product = re.compile(r"""["'] \* (bool\(|\(not |\([^()]+ (==|!=|>|<|in) )|(\]|,\)) \* (bool\(|\(not )""")
     files = (file for folder in ("swarmlab", "strategies", "plugins") for file in (ROOT / folder).rglob("*.py"))
     assert [file.name for file in files if product.search(file.read_text())] == []
+
+
+def test_messages_and_the_manual_use_standard_terms() -> None:
+    """Code spans and link targets are exempt, since released names stay."""
+    wording = re.compile(rf"`[^`]*`|\]\([^)]*\)|\b({'|'.join(STANDARD_TERMS)})\b")
+
+    def paraphrases(path: Path) -> Iterator[tuple[int, str]]:
+        texts = _facts(path).messages if path.suffix == ".py" else enumerate(path.read_text().splitlines(), 1)
+        for line, text in texts:
+            for words in filter(None, (found[1] for found in wording.finditer(text.lower()))):
+                term = next(term for pattern, term in STANDARD_TERMS.items() if re.fullmatch(pattern, words))
+                yield line, f"{words!r}, wanted: {term}"
+
+    pages = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("grafana/dashboards/*.json")]
+    assert _violations(paraphrases, [*MODULES, *pages]) == ""
 
 
 def test_no_catch_all_modules() -> None:

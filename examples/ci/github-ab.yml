@@ -1,4 +1,4 @@
-# Compares the strategy in mine.py with its old version in each pull request. Copy this to .github/workflows/.
+# A/B tests the strategy in mine.py against its old version in each pull request. Copy this to .github/workflows/.
 # Replace OWNER with the owner of your swarmlab repository.
 name: Scheduling
 on:
@@ -27,7 +27,7 @@ jobs:
           # Tasks of unequal size that fill the cluster at times. Replace it with your own machines and workload.
           cluster: 10x8cpu/32GiB
           workload: poisson:rate=1/s,span=3m,lifetime=exponential:1m,cpu=choice:0.5:1:2
-          # Limits for a strategy that spreads tasks: an even load, and no waits that are over 5 seconds longer.
+          # Thresholds for a spreading strategy: a balanced load, and pending times at most 5 seconds longer.
           # For one that packs tasks, replace the first one with: packing >= -5%
           gates: |
             imbalance_cpu <= +20%

@@ -1,4 +1,4 @@
-# Compares the plugin in mine.py with its old version in each pull request. Copy this to .github/workflows/.
+# A/B tests the plugin in mine.py against its old version in each pull request. Copy this to .github/workflows/.
 # Replace OWNER with the owner of your swarmlab repository.
 name: Scheduling plugin
 on:
@@ -26,7 +26,7 @@ jobs:
           inconclusive: warn
           # The target branch defines the objective and the custom metrics, unless the pull request has this label.
           accept-metrics: ${{ contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
-          # Services of unequal use on nodes that fail and return, so that tasks are placed, and can move.
+          # Services with uneven usage on nodes that fail and return, so that tasks are placed, and can move.
           # If your plugin names services or labels, replace both lines with: workload: your-scenario.yml
           cluster: 6x8cpu/32GiB
           workload: >-

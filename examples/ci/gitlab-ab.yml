@@ -1,4 +1,4 @@
-# Compares the strategy in mine.py with its old version in each merge request. Include this in .gitlab-ci.yml.
+# A/B tests the strategy in mine.py against its old version in each merge request. Include this in .gitlab-ci.yml.
 # Set SWARMLAB to the URL for pip: git+https://... of your swarmlab repository, or file:///... of a clone.
 compare-strategy:
   image: python:3.12
@@ -16,7 +16,7 @@ compare-strategy:
       --cluster 10x8cpu/32GiB --workload poisson:rate=1/s,span=3m,lifetime=exponential:1m,cpu=choice:0.5:1:2
       --gate 'imbalance_cpu <= +20%' --gate 'pending_p99 <= +5' --html report.html --junit report.xml --markdown report.md
       --json report.json $accept || code=$?
-    # Fail if the results have changed, and the target branch has nothing by which to judge that.
+    # Fail if the results have changed, and the target branch declares no objective.
     - if grep -qs '"unjudged change"' report.json; then exit 1; fi
     - exit "${code:-0}"
   allow_failure:

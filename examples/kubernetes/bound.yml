@@ -1,4 +1,4 @@
-# swarmlab's strategy chooses the nodes, and swarmlab binds the pods itself. They wait while swarmlab does not run:
+# swarmlab's strategy chooses the nodes, and swarmlab binds the pods itself. They stay pending while swarmlab is down:
 #
 #     kubectl apply -f examples/kubernetes/bound.yml
 apiVersion: apps/v1

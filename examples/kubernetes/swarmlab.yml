@@ -1,4 +1,4 @@
-# The rights of swarmlab, and the watchdog that opens its gates and undoes its moves when it is gone:
+# RBAC permissions, and the watchdog that removes scheduling gates and undoes moves while swarmlab is down:
 #
 #     kubectl apply -f examples/kubernetes/swarmlab.yml
 #
@@ -58,12 +58,12 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: swarmlab-write}
 rules:
-  # Opens gates, and releases pods for a move. Kubernetes has no narrower right: this one also allows to change a pod's
+  # Opens gates, and releases pods for a move. RBAC has no narrower permission: this one also allows changing a pod's
   # image. To limit it, replace the ClusterRoleBinding below by a RoleBinding in each namespace that uses swarmlab.
   # With the admission plugin OwnerReferencesPermissionEnforcement, as on OpenShift, moves also need the verb `delete`,
   # here and in the role swarmlab-watchdog.
   - {apiGroups: [""], resources: [pods], verbs: [patch]}
-  # Writes hints, the reasons why pods wait, and the results of moves.
+  # Writes hints, the reasons why pods are pending, and the results of moves.
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
   # Only for `schedulerName: swarmlab`.
@@ -189,7 +189,7 @@ spec:
                   read_field pod && [ "$value" = "$uid" ] || continue  # A copy of a pod is not released.
                   read_field templateHash && hash=$value && read_field deploymentUid && deployment=$value &&
                     read_field replicaSet && owner=$value && read_field replicaSetUid && is_still_gone || continue
-                  # An admission plugin may demand a further right for the first form.
+                  # An admission plugin may require another permission for the first form.
                   for blocks in true false; do
                     kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {
                       "uid": "'"$uid"'", "resourceVersion": "'"$version"'", "annotations": {"swarmlab.io/move": null},

@@ -1,4 +1,4 @@
-"""Each job gets the fastest kind of GPU that has room for all its tasks."""
+"""Each job gets the fastest kind of GPU on which all its tasks fit."""
 
 import numpy as np
 

@@ -1,4 +1,4 @@
-"""Locality with patience, as in Philly (Jeon et al., 2019): a job waits a while for room in a single rack."""
+"""Locality with patience, as in Philly (Jeon et al., 2019): a job waits a while for free capacity in a single rack."""
 
 import numpy as np
 

@@ -78,8 +78,8 @@ def placements(scope: str) -> heatmap.Panel:
     return repeated(
         node_heatmap(
             "Tasks on each node: $arm",
-            "A row for each node, time from left to right. An empty node has the colour of 0, and one that is away has "
-            "a gap. The single cell (max) has the highest value of all arms, so all pictures have one scale. "
+            "A row for each node, time from left to right. An empty node has the color of 0, and one that is down has "
+            "a gap. The single cell (max) has the highest value of all arms, so all heatmaps share one scale. "
             "Of a larger cluster, a sample of 200 nodes is drawn.",
             "suffix: tasks",
             any_of(most, node_tasks(f"{scope},{THIS}")),
@@ -99,8 +99,8 @@ def loads(scope: str) -> statetimeline.Panel:
     is_reservation = f"({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Reservation')})"
     expr = any_of(shares("usage"), without_overload(shares("reservation")), f"{nothing} and on () {is_reservation}")
     about = (
-        "A row for each node, in per cent of its CPU or its memory, whichever is fuller. Red is overload: a usage "
-        "above 100 %. A node that is away, or has no sample, has a gap."
+        "A row for each node, in percent of its CPU or its memory, whichever is fuller. Red is overload: utilization "
+        "above 100 %. A node that is down, or has no sample, has a gap."
     )
     panel = node_loads("$load on each node: $arm", about, f"{expr} and {node_tasks(f'{scope},{THIS}')}")
     return repeated(panel.no_value("This arm has no such samples. Choose another load at the top."), "arm")

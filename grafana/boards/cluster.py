@@ -50,20 +50,20 @@ def _network_troubles(causes: str, colour: Colour) -> str:
 
 def _used(resource: str) -> statetimeline.Panel:
     shares = f'max by (hostname) (swarmlab_node_used_ratio{{@,resource="{resource.lower()}"}})'
-    about = "The share of each node that its tasks use. Red is overload: above 100 %."
-    return node_loads(f"Used {resource} of each node", about, shares).height(7).no_value(_NOT_MEASURED)
+    about = "Utilization of each node by its tasks. Red is overload: above 100 %."
+    return node_loads(f"Node {resource} utilization", about, shares).height(7).no_value(_NOT_MEASURED)
 
 
 def _reserved(resource: str) -> statetimeline.Panel:
     shares = f'max by (hostname) (swarmlab_node_allocated_ratio{{@,resource="{resource.lower()}"}})'
-    about = "The share of each node that its tasks reserve, in the colours of the use beside it."
+    about = "The share of each node that its tasks reserve, on the same color scale as utilization."
     return node_loads(f"Reserved {resource} of each node", about, without_overload(shares)).height(7)
 
 
 def _used_by_service(resource: str, name: str, unit: str) -> timeseries.Panel:
     about = "The sum over the measured tasks, for the ten services that use most."
     query = f"topk(10, max by (service) ({name}{{@}}))", "{{service}}"
-    return _lines(f"Used {resource} by service", about, unit, query, empty=_NOT_MEASURED)
+    return _lines(f"Service {resource} usage", about, unit, query, empty=_NOT_MEASURED)
 
 
 def create_board() -> Dashboard:
@@ -147,7 +147,7 @@ def create_board() -> Dashboard:
                 empty="unknown",
             )
         )
-        .with_row(Row("Use and reservations"))
+        .with_row(Row("Utilization and reservations"))
         .with_panel(_used("CPU"))
         .with_panel(_reserved("CPU"))
         .with_panel(_used("memory"))
@@ -180,7 +180,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             _lines(
-                "Time to start a task",
+                "Task startup latency",
                 "From the creation of a task until it runs: the median, and the 95th percentile.",
                 "s",
                 (
@@ -208,7 +208,7 @@ def create_board() -> Dashboard:
         .with_row(Row("Consensus"))
         .with_panel(
             _lines(
-                "Time to commit",
+                "Commit latency",
                 "From a proposal until a majority of managers has it on its disk: the median and the 99th percentile.",
                 "s",
                 (
@@ -256,7 +256,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             _lines(
-                "Log on the disk",
+                "Raft log size",
                 "Size of log and snapshots of each manager; it falls with each snapshot.",
                 "bytes",
                 ("swarmlab_raft_log_size_bytes{@}", "{{instance}}"),
@@ -267,7 +267,7 @@ def create_board() -> Dashboard:
         .with_row(Row("Networks"))
         .with_panel(
             sentences(
-                "Troubles of networks",
+                "Network problems",
                 "Cause, nodes and network of up to four broken networks and four subnets that are nearly full. "
                 "'swarmlab doctor' shows all, with their remedies.",
                 first_of(
@@ -302,7 +302,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             _lines(
-                "Time to connect and to learn of changes",
+                "Connect and propagation latency",
                 "Mean time until a task accepts a connection, and 99th percentile of the time until the relays use a "
                 "change of the tasks behind a port.",
                 "s",
@@ -333,7 +333,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             _lines(
-                "Lateness of heartbeats",
+                "Heartbeat delay",
                 "Delay of heartbeats, 99th percentile. If it reaches their period, nodes count as down.",
                 "s",
                 (
@@ -360,7 +360,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             _lines(
-                "Processor time",
+                "Process CPU",
                 "Cores that each process of the cluster uses.",
                 "short",
                 ("rate(process_cpu_seconds_total{@}[$window])", "{{instance}}"),

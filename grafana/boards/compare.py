@@ -64,12 +64,12 @@ _VERDICTS: dict[str, Colour] = {
 _RANKS = {verdict: rank for rank, verdict in enumerate(_VERDICTS)}
 #: Cells of the scorecard's column "Verdict", by their value: (judged, verdict, text, colour).
 _CELLS: list[tuple[str, str, str, Colour]] = [
-    ("yes", "kept", "kept", "green"),
+    ("yes", "kept", "passed", "green"),
     *(("yes", verdict, verdict, colour) for verdict, colour in _VERDICTS.items()),
     *(("no", verdict, f"{verdict}, does not count", "text") for verdict in _VERDICTS if verdict != "failed"),
 ]
 #: The cell after these, for further moves that do not decide.
-_PRICE: tuple[str, Colour] = ("the price", "text")
+_PRICE: tuple[str, Colour] = ("disruption", "text")
 _MEASURE_POSITION = "swarmlab_experiment_measure_position"
 #: Columns of the scorecard: a mean, and the ends of its interval.
 _CHANGE = ("Relative change", "Interval from", "Interval to")
@@ -84,7 +84,7 @@ _MEASURES = {
     "nodes_empty": "ready nodes without a task",
     "nodes_used": "ready nodes with tasks",
     "moves": "tasks moved so far",
-    "waiting": "tasks without a node",
+    "waiting": "pending tasks",
     "packing": "the reserved share of the nodes in use",
 }
 
@@ -101,12 +101,12 @@ def create_board() -> Dashboard:
         board(
             "compare",
             "Compare placements",
-            "Which strategy places better, and on which nodes are the tasks? It shows simulations and live clusters.",
+            "Which strategy places better, and where are the tasks? It shows A/B tests, simulations and live clusters.",
             variables,
             "",
         )
         .annotation(annotation("Nodes that leave", _node_events(leave=True), "red"))
-        .annotation(annotation("Nodes that come", _node_events(leave=False), "blue"))
+        .annotation(annotation("Nodes that join", _node_events(leave=False), "blue"))
         .with_panel(verdict(*_unjudged_sentences()))
         .with_panel(results())
         .with_panel(notes())
@@ -137,7 +137,7 @@ def create_board() -> Dashboard:
             )
         )
         .with_panel(over_time("nodes_empty", "Ready nodes without a task.", "Empty nodes"))
-        .with_panel(over_time("waiting", "Tasks that wait for a node.", "Tasks without a node"))
+        .with_panel(over_time("waiting", "Tasks that wait for a node.", "Pending tasks"))
         .with_panel(over_time("moves", "Tasks moved since the start of the run, or of the leader's term.", "Moves"))
         .with_row(Row("Other runs"))
         .with_panel(runs("compare"))
@@ -271,7 +271,7 @@ def conditions() -> stat.Panel:
     """Return the panel that names the aim, and says what was run."""
     return sentences(
         "How it was judged",
-        "The aim, unless you have named it; the confidence of the verdict and of the intervals; and what was run.",
+        "The objective, unless you named it; the confidence of the verdict and of the intervals; and what was run.",
         first_of(
             sentence(stored(_INFO, RUN), "text", "$1", "conditions"),
             sentence(
@@ -383,9 +383,9 @@ def scorecard(unjudged: str) -> table.Panel:
     """Return the table of the metrics. `unjudged` are its cells in a run without a verdict."""
     panel = matrix(
         "Scorecard",
-        "For 'ab': means over all seeds, gates or judged measures first. The relative change is a share of the "
-        "baseline, and its true value lies in the interval; from a baseline near 0, a judged measure has a difference. "
-        "A gate has the interval that decides it. Otherwise: each arm.",
+        "For 'ab': means over all seeds, thresholds or judged metrics first. The relative change is a share of the "
+        "baseline, and its true value lies in the interval; from a baseline near 0, a judged metric has a difference. "
+        "A threshold has the interval that decides it. Otherwise: each arm.",
         first_of(_judged_cells(), unjudged),
         "Measure",
         ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
@@ -440,8 +440,8 @@ def _judged_over_time() -> timeseries.Panel:
     )
     shares = with_label(f"{values} and on () {is_share}", "title", "$1, in %", "title")
     about = (
-        "A judged measure in which the arms differ, at the first seed, the deciding one first. A metric of the whole "
-        "run is a level line at its mean over all seeds. Without a verdict: overload and the measures of plugins, "
+        "A judged metric in which the arms differ, at the first seed, the deciding one first. A metric of the whole "
+        "run is a level line at its mean over all seeds. Without a verdict: overload and custom metrics, "
         "or else packing."
     )
     panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01, None).axis_soft_min(0)

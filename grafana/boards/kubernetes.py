@@ -84,7 +84,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Waiting pods",
+                "Pending pods",
                 "Pods that wait for a hint or a binding.",
                 "short",
                 ("max by (for) (swarmlab_kubernetes_waiting_pods{@})", "for a {{for}}"),
@@ -94,7 +94,7 @@ def create_board() -> Dashboard:
         .with_panel(
             lines(
                 "Gates opened without a hint",
-                "kube-scheduler alone places these pods: no node had room, the deadline had come, or the hint failed.",
+                "kube-scheduler alone places these pods: no node had capacity, the deadline passed or the hint failed.",
                 "ops",
                 ("sum by (reason) (rate(swarmlab_kubernetes_unhinted_pods_total{@}[$window]))", "{{reason}}"),
                 empty=_NOT_KUBERNETES,

@@ -30,8 +30,8 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             number(
-                "Faults",
-                "Calls that raised, were late, or broke the contract; 'swarmlab plugin ls' names them.",
+                "Errors",
+                "Calls that raised, timed out or returned an invalid result; 'swarmlab plugin ls' names them.",
                 "short",
                 or_zero(f"round(sum(increase(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$__range])))"),
                 GOOD_AT_ZERO,
@@ -40,8 +40,8 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             number(
-                "Left out",
-                "Hooks with an open circuit breaker: after faults, they are not called for a while.",
+                "Suspended hooks",
+                "Hooks with an open circuit breaker: after errors, they are not called for a while.",
                 "short",
                 or_zero(f"sum(swarmlab_plugin_left_out{{@,{_CHOSEN}}})"),
                 GOOD_AT_ZERO,
@@ -50,7 +50,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             number(
-                "Calls a second",
+                "Calls per second",
                 "Calls of the scheduler: one for each task, or for each group of equal ones.",
                 "ops",
                 or_zero(f"sum(rate(swarmlab_plugin_call_duration_seconds_count{{@,{_CHOSEN}}}[$window]))"),
@@ -60,7 +60,7 @@ def create_board() -> Dashboard:
         .with_row(Row("Time"))
         .with_panel(
             lines(
-                "Time for a call",
+                "Call duration",
                 "Average, including calls to other plugins.",
                 "s",
                 (
@@ -97,8 +97,8 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Faults by hook",
-                "Calls that raised, were late or broke the contract.",
+                "Errors by hook",
+                "Calls that raised, timed out or returned an invalid result.",
                 "cpm",
                 (
                     f"60 * sum by (plugin, hook) (rate(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$window]))",

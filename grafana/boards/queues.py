@@ -42,7 +42,7 @@ def create_board() -> Dashboard:
         .with_panel(
             over_time("wait_seconds_mean", "Of all jobs that have started until then.", "Mean wait so far").unit("s")
         )
-        .with_panel(over_time("jobs_waiting", "Jobs that wait, also after a preemption.", "Length of the queue"))
+        .with_panel(over_time("jobs_waiting", "Jobs that wait, also after a preemption.", "Queue length"))
         .with_panel(conditions())
         .with_panel(scorecard(_whole_run_cells()).height(8))
         .with_row(Row("Waits"))
@@ -72,7 +72,9 @@ def _resource_variable() -> QueryVariable:
 
 
 def _use() -> timeseries.Panel:
-    panel = over_time("allocation_$resource", "The share of the cluster that running jobs hold.", "Use of $resource")
+    panel = over_time(
+        "allocation_$resource", "The share of the cluster that running jobs hold.", "Allocation of $resource"
+    )
     return panel.unit("percentunit")
 
 

@@ -112,7 +112,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Time for a move",
+                "Move duration",
                 "From the new task of a move to its end, on average over all moves so far.",
                 "s",
                 (
@@ -136,7 +136,7 @@ def create_board() -> Dashboard:
         .with_panel(
             node_heatmap(
                 "Tasks on each node",
-                "A node has a gap while it is down, and then the colour of 0 until tasks move to it.",
+                "A node has a gap while it is down, and then the color of 0 until tasks move to it.",
                 "short",
                 present("swarmlab_node_tasks"),
             )

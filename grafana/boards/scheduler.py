@@ -20,13 +20,13 @@ def create_board() -> Dashboard:
         cluster_board(
             "scheduler",
             "Scheduler",
-            "Where do tasks go, why do some wait, and how full and how even are the nodes?",
+            "Where do tasks go, why are some pending, and how full and how balanced are the nodes?",
             "Docker's managers place its tasks: the nodes are as shown, and the decisions are swarmlab's explanations.",
             "The nodes have all pods; the decisions are about those that opt in.",
         )
         .with_panel(
             number(
-                "Tasks without a node",
+                "Pending tasks",
                 "Tasks that wait for a node now.",
                 "short",
                 or_zero("sum(swarmlab_scheduler_pending_tasks{@})"),
@@ -61,7 +61,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             number(
-                "Distance from the optimum",
+                "Optimality gap",
                 "How far the last evaluated plan was from the best one. Start the cluster with --regret-sample.",
                 "percentunit",
                 "max(swarmlab_placement_regret_ratio{@})",
@@ -90,12 +90,12 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Why tasks wait",
-                "Tasks without a node by the filter that refused most nodes; 'swarmlab explain TASK' shows all.",
+                "Why tasks are pending",
+                "Pending tasks by the filter that refused most nodes; 'swarmlab explain TASK' shows all.",
                 "short",
                 ("sum by (reason) (swarmlab_scheduler_pending_tasks{@}) > 0", "{{reason}}"),
                 stacked=True,
-                empty="No task waited in this time range.",
+                empty="No task was pending in this time range.",
             )
         )
         .with_panel(
@@ -118,8 +118,8 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Time until a task has a node",
-                "From its creation, median and 95th percentile. Tasks that still wait are not in it.",
+                "Scheduling latency",
+                "From the creation of a task until it has a node: median and 95th percentile, without pending tasks.",
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
@@ -138,7 +138,7 @@ def create_board() -> Dashboard:
         .with_panel(
             node_heatmap(
                 "Tasks on each node",
-                "A node has a gap while it is down. If it keeps the colour of 0 after its return, use rebalancing.",
+                "A node has a gap while it is down. If it keeps the color of 0 after its return, use rebalancing.",
                 "short",
                 present("swarmlab_node_tasks"),
             )
@@ -161,10 +161,10 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Fragmentation",
-                "Share of what is free that lies on nodes where the typical task does not fit.",
+                "Stranded capacity",
+                "Share of the free capacity that is on nodes where the typical task does not fit.",
                 "percentunit",
-                ("max by (resource) (swarmlab_placement_fragmentation_ratio{@})", "{{resource}}"),
+                ("max by (resource) (swarmlab_placement_fragmentation_ratio{@})", "{{resource}}"),  # in all releases
             )
         )
     )

@@ -64,7 +64,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             number(
-                "Distance from the optimum",
+                "Optimality gap",
                 "Mean of the evaluated plans of each shadow.",
                 "percentunit",
                 "max by (arm) (swarmlab_shadow_regret_ratio{@})",
@@ -101,7 +101,7 @@ def create_board() -> Dashboard:
         )
         .with_panel(
             lines(
-                "Time for a plan",
+                "Planning time",
                 "Average planning time of the shadow strategy; the live one does not wait for it.",
                 "s",
                 (

@@ -10,8 +10,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No manager leads
-          description: The cluster's state cannot change, and lost tasks are not replaced; running ones continue. Start managers until more than half of them run. If they are lost for good, run `swarmlab swarm init --force-new-cluster`.
+          summary: The cluster has no leader
+          description: The cluster's state cannot change, and lost tasks are not replaced; running ones continue. Start managers until more than half of them run. If they are permanently lost, run `swarmlab swarm init --force-new-cluster`.
 
       - alert: SwarmlabTargetDown
         expr: up{job="swarmlab"} == 0
@@ -71,7 +71,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tasks have waited for a node for five minutes: {{ $labels.reason }}"
+          summary: "{{ $value }} tasks have been pending for five minutes: {{ $labels.reason }}"
           description: "`swarmlab explain SERVICE` shows the reasons and the remedies."
 
       - alert: SwarmlabReplicaAwaitsData
@@ -127,7 +127,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node stays far below its share of the tasks
-          description: Single replicas or folders keep tasks on the other nodes. `swarmlab rebalance status` shows the command that lets them move, and its risk.
+          description: Single-replica services or bind mounts keep tasks on the other nodes. `swarmlab rebalance status` shows the command that lets them move, and its risk.
 
       - alert: SwarmlabPolicyDiffers
         expr: max by (cluster, hostname) (swarmlab_manager_policy_differs) > 0

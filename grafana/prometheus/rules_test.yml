@@ -34,8 +34,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No manager leads
-              description: The cluster's state cannot change, and lost tasks are not replaced; running ones continue. Start managers until more than half of them run. If they are lost for good, run `swarmlab swarm init --force-new-cluster`.
+              summary: The cluster has no leader
+              description: The cluster's state cannot change, and lost tasks are not replaced; running ones continue. Start managers until more than half of them run. If they are permanently lost, run `swarmlab swarm init --force-new-cluster`.
 
   - name: a healthy cluster raises no alert
     interval: 1m

@@ -378,8 +378,8 @@ class OffersStrategy(TypicalTaskStrategy):
     def formula(self) -> str:
         source = "given" if self._typical_parameter is not None else "learned"
         return (
-            f"1 / (1 + (cost - lowest cost) / 1000), where cost is the room that typical tasks ({source}) lose, in "
-            f"thousandths of {self._family}; room that is scarce for a task counts more"
+            f"1 / (1 + (cost - lowest cost) / 1000), where cost is the capacity that typical tasks ({source}) lose, in "
+            f"thousandths of {self._family}; capacity that is scarce for a task counts more"
         )
 
     def _weights_of(self, groups: Sequence[Group], view: ClusterView) -> Weights:

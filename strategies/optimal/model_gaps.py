@@ -32,7 +32,7 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
             if (after.node_capacity(group) > view.node_capacity(group)).any() or any(
                 (new[1][new[0]] > old[1][old[0]]).any() for old, new in limits
             ):
-                yield "room that a plugin gives only after other tasks are placed"
+                yield "capacity that a plugin allows only after other tasks are placed"
                 return
 
 

@@ -148,7 +148,7 @@ class RoomProblem:
         weights = [1 + sum(self._counts[moving:]) if row < moving else 1 for row in range(len(self._groups))]
         total = sum(weight * count for weight, count in zip(weights, self._counts, strict=True))
         linear = [(row, place, -weights[row]) for row, place in self._cells(range(len(self._groups)))]
-        return create_goal("tasks without room", least=0, constant=total, linear=linear)
+        return create_goal("tasks that do not fit", least=0, constant=total, linear=linear)
 
     def _arrivals(self, name: str, free: Sequence[Ints]) -> dict[str, Any]:
         """Goal: moving tasks that arrive on a node, without the first ones, as many as `free` says."""

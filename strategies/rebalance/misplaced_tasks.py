@@ -188,8 +188,8 @@ class RestoringPlan:
             # If none of them has room, every refused node counts.
             full = open_ & nodes.ready & ~left
             texts = [shortage(refusal, full, nodes) for refusal in rest.refusals(group)]
-            lacking = "; ".join(text for text in texts if text) or "no node has room"
-            self.keep(service, f"{_cause(causes, tasks)}, but there is no room for {short} of them: {lacking}")
+            lacking = "; ".join(text for text in texts if text) or "no node has free capacity"
+            self.keep(service, f"{_cause(causes, tasks)}, but there is no capacity for {short} of them: {lacking}")
         self.moved |= {move.task: move for move in moves}
         self._tasks.pop(service.id)
         self.state = after

@@ -224,4 +224,4 @@ def _describe_missing_member(cls: type) -> str:
         return str(getattr(cls, "__missing_member__", ""))
     exported = (base for base in cls.__mro__ if base.__module__.rpartition(".")[0] == "swarmlab.plugin")
     public = next((base for base in exported if base.__name__[0] != "_"), cls)
-    return str(getattr(cls, "__missing_member__", f"{public.__name__} has no member"))
+    return str(getattr(cls, "__missing_member__", f"{public.__name__} has no attribute"))

@@ -289,7 +289,7 @@ class _Action:
             found = value(scope)
             for key in path[1:].split("."):
                 if not isinstance(found, Mapping):
-                    raise self.error(f"no {key!r} in {shown}; there is: a text")
+                    raise self.error(f"no {key!r} in {shown}; there is: a string")
                 try:
                     found = found[key]
                 except KeyError:
@@ -390,7 +390,7 @@ def _index(value: Any, *keys: Any) -> Any:
 
 def _join(separator: Any, *texts: Any) -> str:
     if not all(isinstance(text, str) for text in (separator, *texts)):
-        raise TypeError("wanted: texts")
+        raise TypeError("wanted: strings")
     return str(separator).join(texts)
 
 

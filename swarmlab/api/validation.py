@@ -203,7 +203,7 @@ def check_endpoint(spec: EndpointSpec | None) -> None:
             raise_invalid(
                 f"{field}.publish_mode",
                 "ingress",
-                "host: the routing mesh needs a virtual address, and the endpoint mode is dnsrr",
+                "host: the routing mesh needs a virtual IP, and the endpoint mode is dnsrr",
             )
         if port.published_port == 0:
             continue
@@ -404,7 +404,7 @@ def _check_texts(spec: ContainerSpec) -> None:
     ):
         for text in texts:
             if "\0" in text:
-                raise_invalid(f"task.container.{field}", repr(text), "a text without NUL")
+                raise_invalid(f"task.container.{field}", repr(text), "a string without NUL")
     check_template("task.container.hostname", spec.hostname)
     for index, variable in enumerate(spec.env):
         name, _, value = variable.partition("=")

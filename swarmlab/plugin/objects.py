@@ -87,7 +87,7 @@ class ObjectReader:
 
 
 def _refuse() -> NoReturn:
-    raise AttributeError("only the plain form has this member: take the arguments `node`, `task` or `cluster`")
+    raise AttributeError("only the object API has this attribute: take the arguments `node`, `task` or `cluster`")
 
 
 def _list_job_labels(group: Group) -> dict[str, str]:

@@ -38,7 +38,7 @@ class ClusterReader(Protocol):
 class PlainCluster:
     """The cluster as lists of objects: the `cluster` argument of the object API. Since plugin API 1.2."""
 
-    __missing_member__ = "the cluster has no member"
+    __missing_member__ = "the cluster has no attribute"
     __shown_members__ = (
         "nodes, all_nodes, services, tasks, movable_tasks, node(name), service(name), now, now_seconds, rng, view"
     )

@@ -86,7 +86,7 @@ class ClusterView(RenamedMembers, ABC):
     move_rules: MoveRules = MoveRules()
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
-    __missing_member__ = "the view has no member"
+    __missing_member__ = "the view has no attribute"
 
     def __repr__(self) -> str:
         return f"<view of {len(self.nodes)} nodes and {len(self.services)} services; see .nodes and .services>"

@@ -77,7 +77,7 @@ def page_source(
 def _about_service(explanation: api.ServiceExplanation) -> list[Detail]:
     found: list[Detail] = [("", f"{explanation.summary}.", "")]
     if waiting := explanation.waiting[:REASONS]:
-        found.append(("Why tasks wait", "\n".join(f"{one.tasks}: {one.summary}." for one in waiting), ""))
+        found.append(("Why tasks are pending", "\n".join(f"{one.tasks}: {one.summary}." for one in waiting), ""))
     return [*found, *_remedies(text for one in waiting for text in one.suggestions)]
 
 

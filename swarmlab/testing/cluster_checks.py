@@ -214,7 +214,7 @@ def _moves_fit(harness: SchedulerHarness, proposer: MoveProposer) -> str:
     for task, target in moves:
         why = accounting.objection(task, target)
         if why:
-            return f"after all moves, {task.id} has no room on {target}: {why}"
+            return f"after all moves, {task.id} does not fit on {target}: {why}"
         accounting.add_task(task, target)
     return ""
 
@@ -281,7 +281,7 @@ CHECKS: dict[str, tuple[str, ClusterCheck | None]] = {
     "hash-seed": ("the same seed gives the same decisions under another PYTHONHASHSEED", None),
     "plan-is-apply": ("applying a plan has the result that the view predicted", _plan_is_apply),
     "shortcuts": ("the calls that the host leaves out would change nothing", _shortcuts),
-    "moves-fit": ("all tasks have room after the moves", partial(_check_proposers, _moves_fit)),
+    "moves-fit": ("all tasks fit after the moves", partial(_check_proposers, _moves_fit)),
     "calm": ("repeated plans for the same load come to an end", partial(_check_proposers, _calm)),
     "moves-planned": ("the rebalancer gets valid moves, also on clusters with hard affinity", _moves_planned),
     UNUSUAL: ("no call fails on an unusual cluster, such as one without tasks", None),

@@ -244,7 +244,7 @@ class QueueUnderTest:
             return first
         for one, other in zip(_describe_jobs(first), _describe_jobs(self.simulate(case)), strict=False):
             if one != other:
-                return f"{one}, then {other}: does a set, a clock, a file or chance decide?"
+                return f"{one}, then {other}: does a set, a clock, a file or a random number decide?"
         return ""
 
 

@@ -24,7 +24,7 @@ class {title}(Strategy):
         share = node.free_memory_gib / node.memory_gib if node.memory_gib else 0
         return share, -node.count(task.service)  # The second number breaks ties.
 ''',
-    "filter": '''"""Plugin {name}: reserves labelled nodes for one service."""
+    "filter": '''"""Plugin {name}: reserves labeled nodes for one service."""
 
 from swarmlab.plugin import NodeView, TaskView, hookimpl
 
@@ -34,7 +34,7 @@ def swarmlab_filter(task: TaskView, node: NodeView) -> bool:
     """node reserved for another service"""
     return "only" not in node.labels or node.labels["only"] == task.service
 ''',
-    "score": '''"""Plugin {name}: prefers nodes with much free memory."""
+    "score": '''"""Plugin {name}: prefers nodes with more free memory."""
 
 from swarmlab.plugin import NodeView, TaskView, hookimpl
 
@@ -44,7 +44,7 @@ def swarmlab_score(task: TaskView, node: NodeView) -> float:
     """Return the free memory for each replica on the node. The highest score gets the task."""
     return node.free_memory_gib / (1 + node.count(task.service))
 ''',
-    "rebalance": '''"""Plugin {name}: in each plan, makes the one move that evens a service most."""
+    "rebalance": '''"""Plugin {name}: in each plan, makes the move that most reduces the skew of a service."""
 
 from swarmlab.plugin import Move, PlainCluster, hookimpl
 
@@ -60,7 +60,7 @@ def swarmlab_rebalance(cluster: PlainCluster) -> Move | None:
                 best, widest = task.move_to(node, "evens its service"), gap
     return best
 ''',
-    "affinity": '''"""Plugin {name}: keeps services with the same label `apart` on different nodes."""
+    "affinity": '''"""Plugin {name}: anti-affinity between services with the same value of the label `apart`."""
 
 from swarmlab.plugin import ServiceView, Term, hookimpl
 
@@ -84,7 +84,7 @@ def swarmlab_observe(decision):
     placed, pending = len(decision.placed), len(decision.pending)
     print(f"{{decision.service_name}}: {{placed}} placed, {{pending}} pending", file=sys.stderr)
 ''',
-    "queue": '''"""Queue {name}: short jobs first, without a delay for the oldest one."""
+    "queue": '''"""Queue {name}: short jobs first, without delaying the oldest one (backfilling)."""
 
 from swarmlab.plugin import hookimpl
 

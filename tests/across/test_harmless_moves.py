@@ -131,7 +131,7 @@ def test_a_setting_or_a_flag_names_shared_storage(swarm):
         ("rebalance plan --allow volumes", "only the label swarmlab.rebalance.allow of a service allows that"),
         ("rebalance apply --allow all", "'all', wanted: one-replica or unknown-image"),
         ("rebalance set allow=jobs", "'jobs', wanted: one-replica or unknown-image"),
-        ("rebalance plan --shared /", "'/', wanted: the absolute path of a folder below /"),
+        ("rebalance plan --shared /", "'/', wanted: the absolute path of a directory below /"),
         ("rebalance set shared=./data", "'./data', wanted: the absolute path"),
     ],
 )

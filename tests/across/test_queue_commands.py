@@ -54,7 +54,7 @@ def test_all_commands_show_the_places_in_the_queue(swarm):
     )
     cluster.pass_time("2m")
     held, preempted = (
-        "room on w1 is reserved for it; waits until train has stopped",
+        "capacity on w1 is reserved for it; waits until train has stopped",
         "first in the queue; preempted by urgent.0",
     )
     assert held in cluster.run("explain urgent.0").out
@@ -63,7 +63,7 @@ def test_all_commands_show_the_places_in_the_queue(swarm):
     assert rows == [["train.0", "any"], ["\\_", "train.0"], ["train.1", "any"], ["\\_", "train.1"]]
     screen = cluster.run("top --once").out
     assert "pending 4" in screen
-    assert screen.index("pending: urgent x1: room on w1") < screen.index("pending: train x2: first in the queue")
+    assert screen.index("pending: urgent x1: capacity on w1") < screen.index("pending: train x2: first in the queue")
     [finding] = [line for line in cluster.run("doctor -o json").out.splitlines() if "pending for more" in line]
     assert "1 task pending for more than a minute: not in the queue" in finding
 

@@ -24,7 +24,7 @@ def test_a_job_of_four_gpus(swarm):
     cluster.type("rebalance make-room job --apply")
     assert sum(cluster.running("job").values()) == 1
     assert sorted(cluster.running("web").values()) == [4, 8, 8]
-    assert "no task of job waits for room" in cluster.type("rebalance make-room job")
+    assert "no task of job is pending for lack of capacity" in cluster.type("rebalance make-room job")
 
 
 @pytest.mark.parametrize(("setting", "running"), [("make-room=true", 1), ("make-room=false", 0)])

@@ -246,7 +246,7 @@ REFUSED = [
     (container(image=""), "task.container.image: '', wanted: an image such as redis"),
     (container(stop_grace_period=Duration(-1)), "task.container.stop_grace_period: -1ns, wanted: 0s or more"),
     (container(env=("=x",)), "task.container.env[0]: '=x', wanted: NAME=VALUE"),
-    (container(args=("a\0b",)), "task.container.args: 'a\\x00b', wanted: a text without NUL"),
+    (container(args=("a\0b",)), "task.container.args: 'a\\x00b', wanted: a string without NUL"),
     (container(isolation=Isolation(5)), "task.container.isolation: 5, wanted: isolation-default or"),
     (container(pidsLimit=-2), "task.container.pidsLimit: -2, wanted: a number from -1 to"),
     (container(oom_score_adj=1001), "task.container.oom_score_adj: 1001, wanted: a number from -1000 to 1000"),
@@ -350,7 +350,7 @@ def port(target=80, published=0, mode=PublishMode.INGRESS, protocol=PortProtocol
     [
         (
             EndpointSpec(ResolutionMode.DNSRR, (port(),)),
-            "endpoint.ports[0].publish_mode: ingress, wanted: host: the routing mesh needs a virtual address",
+            "endpoint.ports[0].publish_mode: ingress, wanted: host: the routing mesh needs a virtual IP",
         ),
         (
             EndpointSpec(ports=(port(80, 8080), port(81, 8080))),

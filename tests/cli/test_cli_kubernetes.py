@@ -55,7 +55,7 @@ def test_commands_attach_for_their_own_duration_and_write_nothing(kubernetes, sw
     monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes")))
     for line in ("status --kube", "sim place --kube"):
         code, _, err = swarmlab(line)
-        assert (code, "lacks the right to list pods" in err) == (6, True), err
+        assert (code, "lacks the RBAC permission to list pods" in err) == (6, True), err
 
 
 def test_commands_use_a_running_attach_and_else_apply_makes_the_moves(kubernetes, swarmlab) -> None:

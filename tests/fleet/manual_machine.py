@@ -228,7 +228,7 @@ class ManualMachine(InspectedNode):
         match words:
             case ["daemon-reload"]:
                 self._unit = dict(re.findall(r"^(\w+)=(.*)$", await self._run(f"cat {UNIT_FILE}"), re.MULTILINE))
-                assert self._unit["KillMode"] == "process", "`stop` ends only the node process"
+                assert self._unit["KillMode"] == "process", "`stop` ends only the daemon"
             case ["enable", "--now", "swarmlab"]:
                 await self._systemctl(["daemon-reload"])
                 await self._systemctl(["start", "swarmlab"])

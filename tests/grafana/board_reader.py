@@ -25,6 +25,8 @@ from waiting import PATIENCE_SECONDS
 
 from swarmlab.studies.bench import polling
 
+#: Endings of the titles of the panels that need measured tasks.
+_MEASURED = (" utilization", " usage")
 needs_prometheus = pytest.mark.skipif(
     shutil.which("prometheus") is None or shutil.which("promtool") is None,
     reason="needs Prometheus (Debian: apt-get install prometheus)",
@@ -207,7 +209,7 @@ class OpenBoard:
 
     def empty_panels(self) -> set[str]:
         """Return the titles of the panels with a query that has no value, except those that need measured tasks."""
-        return {title for title in self.panels if not all(self._queries(title)) and not title.startswith("Used ")}
+        return {title for title in self.panels if not all(self._queries(title)) and not title.endswith(_MEASURED)}
 
     def annotations(self, name: str) -> list[ShownSeries]:
         [mark] = [mark for mark in self.board["annotations"]["list"] if mark["name"] == name]

@@ -233,20 +233,20 @@ asyncio.run(attach(*sys.argv))
 #: {dashboard: its panels about what an attached swarm does not export, or what has not happened to it}
 NOT_OF_AN_ATTACHED_SWARM = {
     "cluster": {
-        *("Time to commit", "Proposals", "Term", "Entries behind the leader", "Log on the disk"),
-        *("New connections", "Open connections", "Time to connect and to learn of changes"),
-        *("Sessions", "Lateness of heartbeats", "Failed operations on nodes"),
-        *("First certificate to expire", "Certificates", "Time to start a task"),
+        *("Commit latency", "Proposals", "Term", "Entries behind the leader", "Raft log size"),
+        *("New connections", "Open connections", "Connect and propagation latency"),
+        *("Sessions", "Heartbeat delay", "Failed operations on nodes"),
+        *("First certificate to expire", "Certificates", "Task startup latency"),
         "Tolerated manager failures",  # The only manager of a local cluster is no node.
     },
-    "scheduler": {"Distance from the optimum", "Why tasks wait", "Time until a task has a node"},
+    "scheduler": {"Optimality gap", "Why tasks are pending", "Scheduling latency"},
     "rebalancing": {
         "Moves by trigger",
         "Moves that were not allowed",
-        "Time for a move",
+        "Move duration",
         "Imbalance before and after the last plan",
     },
-    "shadow": {"Distance from the optimum"},
+    "shadow": {"Optimality gap"},
 }
 
 

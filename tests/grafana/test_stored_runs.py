@@ -126,7 +126,7 @@ def test_a_scenario_shows_the_node_that_stays_empty(
         assert load.values.keys().isdisjoint(away)
         [left] = board.annotations("Nodes that leave")
         assert (left.labels["text"], list(left.values)) == ("w4", away[:1])
-        [came] = board.annotations("Nodes that come")
+        [came] = board.annotations("Nodes that join")
         assert (came.labels["text"], list(came.values)) == ("w4", [away[-1] + 5])
         services = board.cells("Services on each node: rebalance")
         assert {node: cells["web"] for node, cells in services.items()} == dict.fromkeys(("w1", "w2", "w3", "w4"), 1)
@@ -141,7 +141,7 @@ def test_the_board_names_the_aim_once_and_the_price(tmp_path: Path) -> None:
         texts = [*board.last("Verdict"), *board.last("How it was judged")]
         [moves] = [cells for row, cells in board.cells("Scorecard").items() if row.startswith("rebalance: moves")]
     assert " ".join(texts).count("The assumed objective") == 1
-    assert verdict_of(board, "Scorecard", moves) == "the price"
+    assert verdict_of(board, "Scorecard", moves) == "disruption"
 
 
 @needs_prometheus
@@ -182,8 +182,8 @@ def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) ->
         (re.split(r" \(|,", row)[0], verdict_of(board, "Scorecard", cells)) for row, cells in rows if "Verdict" in cells
     ]
     assert shown[:5] == [
-        (f"binpack: gate {gates[place]}", verdict)
-        for place, verdict in ((2, "failed"), (1, "inconclusive"), (0, "kept"), (3, "kept"), (4, "kept"))
+        (f"binpack: threshold {gates[place]}", verdict)
+        for place, verdict in ((2, "failed"), (1, "inconclusive"), (0, "passed"), (3, "passed"), (4, "passed"))
     ]
     assert all(verdict.endswith(", does not count") for _, verdict in shown[5:])
     failed, unclear, _, moves, value = (cells for _, cells in rows[:5])
@@ -307,7 +307,7 @@ def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
         assert means == {"fcfs (baseline)": 600, "easy": 300, "recorded in the log": 300}
         shares = board.last("Jobs by their wait: easy")
         assert list(shares.items()) == [("no wait", 0.5), ("10 min to 1 h", 0.25), ("never started", 0.25)]
-        lengths = {line.legend: max(line.values.values()) for line in board.series("Length of the queue")}
+        lengths = {line.legend: max(line.values.values()) for line in board.series("Queue length")}
         assert lengths == {"fcfs (baseline)": 2, "easy": 1}
         assert all(880 < max(line.values.values()) <= 900 for line in board.series("Longest open wait"))
         assert board.last("Mean wait so far") == {"fcfs (baseline)": 600, "easy": 300}
@@ -342,7 +342,7 @@ def test_files_are_readable_in_containers_and_those_of_the_user_stay() -> None:
     words = ["sim", "run", "-q", "--scenario", REJOIN, "--strategy", "spread", "--grafana"]
     before = os.umask(0o077)
     try:
-        assert f"{COMPOSE_FILE} and the folder grafana are new" in run_command(words).err
+        assert f"{COMPOSE_FILE} and the directory grafana are new" in run_command(words).err
     finally:
         os.umask(before)
     assert all(path.stat().st_mode & stat.S_IROTH for path in Path().rglob("*"))
@@ -353,7 +353,7 @@ def test_files_are_readable_in_containers_and_those_of_the_user_stay() -> None:
     Path(COMPOSE_FILE).unlink()
     result = run_command(words)
     assert result.code != 0
-    assert "compare.json is no file of this version of swarmlab" in result.err
+    assert "compare.json is not from this version of swarmlab" in result.err
     assert not Path(COMPOSE_FILE).exists()
 
 
@@ -410,6 +410,6 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
         end = int(link.rpartition("=")[2]) / 1000
         server.wait_for("swarmlab_node_used_ratio", time=end)
         home = OpenBoard(server, "cluster", end - 600, end)
-        assert (home.number("Used CPU of each node"), home.number("Used CPU by service")) == (1.25, 5)
-        assert [*home.colours("Used CPU of each node").values()] == ["red"]
+        assert (home.number("Node CPU utilization"), home.number("Service CPU usage")) == (1.25, 5)
+        assert [*home.colours("Node CPU utilization").values()] == ["red"]
         assert [*home.colours("Reserved CPU of each node").values()] == ["#1a5fa8"]

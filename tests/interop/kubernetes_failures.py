@@ -154,7 +154,7 @@ def rights_are_taken_away(plane: KubernetesPlane) -> None:
             plane.grant(kubeconfig.stem, *left)
             if event == "write-failed":
                 check_gate_opens(plane, "first", 3)
-            show(attach, event, "lacks the right", right, "grant it")
+            show(attach, event, "lacks the RBAC permission", right, "grant it")
             if event == "lease-failed":
                 show(attach, "standing-by", right)
             check_gate_opens(plane, f"web-{number}", 3)
@@ -167,7 +167,7 @@ def the_pods_cannot_be_watched(plane: KubernetesPlane) -> None:
     kubeconfig = plane.user(*rights, "list,watch pods")
     with AttachProcess(plane, "--deadline=3s", kubeconfig=kubeconfig) as blind, AttachProcess(plane):
         plane.grant(kubeconfig.stem, *rights)
-        show(blind, "kubernetes-unreachable", "lacks the right", "pods")
+        show(blind, "kubernetes-unreachable", "lacks the RBAC permission", "pods")
         plane.create(pod("web", gated=True))
         plane.wait_for_pods(1)
 

@@ -94,7 +94,7 @@ def the_dashboards_show_hints_and_a_lost_api_server(plane: KubernetesPlane) -> N
             assert (board.number("Followed hints"), board.number("Acting instances")) == (1, 1)
             assert sum(OpenBoard(server, "scheduler", start).last("Tasks on each node").values()) == 11
             assert OpenBoard(server, "cluster", start).number("Leading managers") == 1
-            assert OpenBoard(server, "shadow", start).empty_panels() <= {"Distance from the optimum"}
+            assert OpenBoard(server, "shadow", start).empty_panels() <= {"Optimality gap"}
             assert OpenBoard(server, "compare", start).empty_panels() == set()
             assert not server.ask("query", query="ALERTS")["result"]
 

@@ -186,7 +186,7 @@ def ports_and_networks(stage: Stage) -> None:
 def node_process_restarts(stage: Stage) -> None:
     """The daemon restarts: its tasks continue, and the manager shows the same ones."""
     steps = stage.steps
-    steps.step("swarmlab's node process is killed and started again, its tasks run on")
+    steps.step("swarmlab's daemon is killed and started again, its tasks run on")
     stage.docker(*CREATE, "--name", "calm", "--replicas", "2", *THERE, IMAGE, "sleep", "1000")
     stage.wait("calm", "Running", "Running")
     before = stage.containers("calm")

@@ -98,7 +98,7 @@ def test_luck_on_one_trace_is_no_verdict(cell, uses_chance):
     Path("tasks.csv").write_text("arrival,lifetime,cpus\n0,100,1\n1,100,1\n2,100,1\n")
     score = run_cell(f"{cell}\ndef swarmlab_score(node): return draw() * len(node.tasks)")["swarmlab_score"]
     result = compare("tasks.csv", SETTING[1], candidate_plugins=hookimpl(score), seeds=2, metrics="packing")
-    assert ("uses chance (random in swarmlab_score)" in result.summary) == uses_chance
+    assert ("is randomized (random in swarmlab_score)" in result.summary) == uses_chance
 
 
 def test_an_error_of_a_cell_reaches_the_caller():

@@ -121,7 +121,7 @@ def test_a_gang_that_does_not_fit_leaves_its_room_to_others(strategy: str) -> No
     assert harness.on("train") == {"n0": 0, "n1": 0}
     assert sum(harness.on("web").values()) == 1
     assert {text.split(" (")[1].split(";")[0] for text in harness.pending().values()} == {
-        "gang train: room for 4 of 5 tasks"
+        "gang train: capacity for 4 of 5 tasks"
     }
     harness.create(a_node("n2"), a_node("n3"))
     assert harness.pending() == {}
@@ -135,10 +135,12 @@ def test_services_of_one_gang_are_placed_together_or_not_at_all() -> None:
     harness.lead()
     assert sum(harness.on().values()) == 0
     assert len(harness.pending()) == 4
-    assert all("gang job: room for 3 of 4 tasks" in text for text in harness.pending().values())
+    assert all("gang job: capacity for 3 of 4 tasks" in text for text in harness.pending().values())
     explanation = harness.scheduler.explain(TaskId("workers.01"), harness.view, harness.now)
-    assert explanation.summary == "waits for all of gang job: room for 3 of 4 tasks; 2 of 2 nodes would take it alone"
-    assert explanation.shortages[0].text == "gang job: room for 3 of 4 tasks"
+    assert (
+        explanation.summary == "waits for all of gang job: capacity for 3 of 4 tasks; 2 of 2 nodes would take it alone"
+    )
+    assert explanation.shortages[0].text == "gang job: capacity for 3 of 4 tasks"
     harness.create(a_node("n2"))
     assert harness.pending() == {}
 

@@ -10,7 +10,7 @@ from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
     ("read", "message"),
     [
         (lambda view: view.nodes.cpu_fre, "nodes has no column 'cpu_fre'; did you mean cpu_free"),
-        (lambda view: view.verson, "the view has no member 'verson'; did you mean version"),
+        (lambda view: view.verson, "the view has no attribute 'verson'; did you mean version"),
     ],
 )
 def test_the_nearest_name_is_offered(read, message) -> None:
@@ -28,8 +28,8 @@ def test_the_nearest_name_is_offered(read, message) -> None:
 @pytest.mark.parametrize(
     ("read", "message"),
     [
-        (lambda group: group.reservaton, "Group has no member 'reservaton'; did you mean reservation"),
-        (lambda group: group.reservation.nano_cpu, "Reservation has no member 'nano_cpu'; did you mean nano_cpus"),
+        (lambda group: group.reservaton, "Group has no attribute 'reservaton'; did you mean reservation"),
+        (lambda group: group.reservation.nano_cpu, "Reservation has no attribute 'nano_cpu'; did you mean nano_cpus"),
         (lambda group: group.labels.gett, "object has no attribute 'gett' "),
     ],
 )

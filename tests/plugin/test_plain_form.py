@@ -148,7 +148,7 @@ def test_a_result_with_one_meaning_is_accepted(hooks):
         ({"score": lambda node: node.cpu_free}, "it has name, labels, role, cpus, free_cpus"),
         ({"score": lambda task, nodes: 1}, "write def swarmlab_score(task, node, cluster)"),
         ({"score": lambda task, node: task.node == node}, "the task has no node yet"),
-        ({"score": lambda nodes: [len(node.tasks) for node in nodes]}, "only the plain form has this member"),
+        ({"score": lambda nodes: [len(node.tasks) for node in nodes]}, "only the object API has this attribute"),
         ({"filter": lambda node: node.labels["zone"]}, "wanted True to allow it"),
         ({"filter": lambda nodes: nodes.ready}, "or take the arguments `task, node`"),
         ({"affinity": lambda: Term(topology="zone")}, "Term takes service, label, node, avoid, domain"),

@@ -93,9 +93,9 @@ def test_gang_by_the_label_of_a_service_or_a_name_that_several_share() -> None:
     harness.lead()
     assert harness.on("free") == harness.on() == {"n0": 1}
     reasons = {task.split(".")[0]: text for task, text in harness.pending().items()}
-    assert "gang alone: room for 2 of 3 tasks" in reasons["alone"]
+    assert "gang alone: capacity for 2 of 3 tasks" in reasons["alone"]
     assert reasons["first"] == reasons["second"]
-    assert "gang pair: room for 2 of 4 tasks" in reasons["first"]
+    assert "gang pair: capacity for 2 of 4 tasks" in reasons["first"]
     harness.create(a_node("n1", cpus=8))
     assert sum(harness.on("first", "second").values()) in (0, 4)
     assert sum(harness.on("alone").values()) in (0, 3)

@@ -145,7 +145,7 @@ def test_a_mistake_in_a_strategy_has_its_place_and_a_remedy(text: str, message: 
         (
             "@hookimpl\ndef swarmlab_filter(group, nodez): ...\n",
             "swarmlab_filter: is not a valid plugin: it takes 'nodez' (mine.py, line 2); "
-            "write def swarmlab_filter(task, node, cluster); over columns, it may take "
+            "write def swarmlab_filter(task, node, cluster); in the vectorized API, it may take "
             "group, nodes, view, options, or fewer",
         ),
         (

@@ -69,7 +69,7 @@ def test_no_shipped_strategy_depends_on_the_hash_seed() -> None:
             "decisions: does a set, hash(), a clock, or a random generator other than view.rng decide?",
         ),
         ("Restless", "calm", "the tasks are back where they were, and plan "),
-        ("Pusher", "moves-fit", "has no room on"),
+        ("Pusher", "moves-fit", "does not fit on"),
     ],
 )
 def test_a_faulty_strategy_is_described_in_a_sentence(name: str, check: str, words: str) -> None:

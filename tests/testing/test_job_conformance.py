@@ -47,7 +47,7 @@ def test_the_shipped_queues_end_each_job(name):
     [
         ("sorted(turn.waiting, key=lambda job: job.requested)", "jobs-contract", "TypeError", 2),
         ("[job for job in turn.waiting if job.tasks < 8]", "jobs-end", "job 1 does not end", 1),
-        ("turn.waiting[:: (-1) ** LOADS]", "jobs-deterministic", "a file or chance", None),
+        ("turn.waiting[:: (-1) ** LOADS]", "jobs-deterministic", "a file or a random number", None),
         ("sorted(turn.waiting, key=lambda job: hash(job.name))", "jobs-hash-seed", "PYTHONHASHSEED", None),
     ],
 )

@@ -139,7 +139,7 @@ def test_a_move_without_room_is_named_in_the_authors_words():
     Path("own.yml").write_text(SCENARIO.replace("replicas: 3", "replicas: 5"))
     broken = failures(check(hook, workload="own.yml", cases=0, checks=["moves-fit"]))["moves-fit"].broken
     assert broken.startswith("after all moves, cache.")
-    assert "has no room on a: " in broken
+    assert "does not fit on a: " in broken
 
 
 def test_variations_are_valid_clusters():

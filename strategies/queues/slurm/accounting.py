@@ -189,7 +189,7 @@ class SlurmAccounting:
             yield "Without slurm.qos, no QOS has a priority or limits"
 
     def list_unmodelled(self) -> list[str]:
-        """Return the settings that affect scheduling and are not modelled."""
+        """Return the settings that affect scheduling and are not modeled."""
         return sorted({name for owner in self.list_owners() for name in owner.unmodelled})
 
 

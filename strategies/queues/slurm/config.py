@@ -57,7 +57,7 @@ _FLAGS = re.compile(
     "|no_normal_(all|assoc|part|qos|tres)|small_relative_to_time"
 )
 _SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_lln|none")
-#: Settings that are not modelled, of the cluster or of a partition.
+#: Settings that are not modeled, of the cluster or of a partition.
 _NOT_MODELLED = (
     *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "Exclusive", "ExclusiveTopo", "ExclusiveUser"),
     *("FederationParameters", "JobSubmitPlugins", "Licenses", "MaxCPUsPerSocket", "MCSPlugin", "NodeFeaturesPlugins"),
@@ -192,7 +192,7 @@ class SlurmConfig:
         return {value: f"{len(names)} partitions" if names[1:] else names[0] for value, names in groups.items()}
 
     def list_unmodelled(self) -> Iterator[str]:
-        """Yield the settings that affect scheduling and are not modelled."""
+        """Yield the settings that affect scheduling and are not modeled."""
         for name in _NOT_MODELLED:
             if not _HARMLESS.fullmatch(value := self._settings.get(name.lower(), "")):
                 yield f"{name}={value}"
@@ -225,4 +225,4 @@ def _check_overrides(overrides: Mapping[str, str], settings: Mapping[str, str]) 
         of_site = parse_list(settings.get(name.lower(), ""))
         for item, value in _parse_items(overrides.get(name, "")).items():
             if not is_modelled(item) and of_site.get(item) != value:
-                raise InvalidSpec(f"slurm.{name} sets {item}, which is not modelled")
+                raise InvalidSpec(f"slurm.{name} sets {item}, which is not modeled")

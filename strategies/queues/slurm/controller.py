@@ -88,7 +88,7 @@ class SlurmController:
             ("associations and QOS", accounting.list_unmodelled()),
         ):
             if listed := ", ".join(names):
-                turn.note(f"Settings of {owner} that are not modelled: {listed}", is_unmodelled=True)
+                turn.note(f"Settings of {owner} that are not modeled: {listed}", is_unmodelled=True)
 
     def run_turn(self, turn: Turn) -> None:
         """Follow the changes since the last turn, run the passes that are due, and set the timers."""

@@ -228,7 +228,9 @@ class PodMove(Struct, kw_only=True):
             why = _failed("target", "kube-scheduler finds no node for the new pod: {}", new.unschedulable)
             return why._replace(patience=UNSCHEDULABLE_TIME)
         if not new.node:
-            why = _failed("service", "the new pod has got no node; does kube-scheduler run, and has it another gate?")
+            why = _failed(
+                "service", "the new pod has no node; is kube-scheduler running, and does the pod have another gate?"
+            )
             return why._replace(patience=api.Duration(2 * ANSWER_TIME))
         if needs_target and (new.has_restarted or new.has_turned_unready or self.was_ready) and new.fault:
             return _failed("target", "the new pod {} {}", new.name, new.fault)

@@ -95,7 +95,7 @@ _LOGGED = {"open": "open the gate", "mark": "mark as surplus", "unmark": "remove
 _STOPPED = Obstacle(api.Reason("other", "the program that makes the moves was stopped"))
 _TAKEN_BACK = Obstacle(api.Reason("other", "somebody else has given the old pod back to its ReplicaSet"))
 _OWNER_RIGHT = (
-    "; the admission plugin OwnerReferencesPermissionEnforcement demands the right to delete pods, so add the verb "
+    "; the admission plugin OwnerReferencesPermissionEnforcement requires permission to delete pods, so add the verb "
     "delete for pods to the roles swarmlab-write and swarmlab-watchdog"
 )
 

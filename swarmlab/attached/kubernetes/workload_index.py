@@ -52,7 +52,7 @@ class KindTable(Generic[_Object]):
     def apply(self, event: ObjectsSeen | KindUnreadable) -> list[_Object]:
         """Take a change. Return the objects that differ, as they were and as they are."""
         if isinstance(event, KindUnreadable):
-            self.error = f"nothing moves without the rights to list and watch {self._plural}: {event.error}"
+            self.error = f"nothing moves without the RBAC permissions to list and watch {self._plural}: {event.error}"
             return []
         if event.is_list:
             self.unreadable = {}

@@ -23,7 +23,7 @@ from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable
 from swarmlab.scheduling.rebalancer.state import load_state
 
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
-NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
+NOT_ALONE = api.Reason("room", "it would have to leave its capacity to another task, beside tasks of its own service")
 
 
 def is_by_removal(view: Snapshot, move: Move, reading: ServiceReading) -> bool:

@@ -107,7 +107,7 @@ def _limits(status: api.KubernetesStatus, queue: str) -> Iterator[str]:
     if queue:
         yield f"queue {queue} only holds jobs back: on Kubernetes, it preempts none"
     if status.missing_rights:
-        yield f"rights are missing: {', '.join(status.missing_rights)}; 'swarmlab doctor' names the remedy"
+        yield f"RBAC permissions are missing: {', '.join(status.missing_rights)}; 'swarmlab doctor' names the remedy"
     if status.lease_error:
         yield f"it does not act yet: {status.lease_error}"
     elif not status.is_acting:
@@ -129,7 +129,7 @@ def _describe_moves(noun: str, status: api.RebalanceStatus, options: argparse.Na
         state = "paused" if status.paused else "halted"
         return f"no {noun} is moved: the rebalancer is {state}: {reason}; 'swarmlab rebalance resume' ends that"
     if options.trial:
-        return f"{noun}s move on 'swarmlab rebalance apply'; this trial logs the moves that --auto would make"
+        return f"{noun}s move on 'swarmlab rebalance apply'; this dry run logs the moves that --auto would make"
     return f"{noun}s move by themselves" if options.auto else f"{noun}s move on 'swarmlab rebalance apply'"
 
 

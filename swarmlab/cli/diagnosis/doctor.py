@@ -56,7 +56,7 @@ async def doctor(options: argparse.Namespace) -> int:
 
 async def _examine_without_process(options: argparse.Namespace, error: str) -> list[Finding]:
     """Report that no cluster answers. After a killed `attach`, also examine its swarm, which cleans up a move."""
-    remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
+    remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the daemon"
     of_swarm: list[Finding] = []
     if is_kube(options):
         remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"

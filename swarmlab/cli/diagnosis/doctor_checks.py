@@ -140,11 +140,9 @@ def _nodes(facts: ClusterFacts) -> CheckResult:
         api.name_of(node) for node in facts.nodes if DISK_LABEL in engine_labels(node) and api.name_of(node) in down
     ]
     if full:
-        remedies.append(
-            f"the disk of {some_names(full)} was full or failed: free some space, and start the node process"
-        )
+        remedies.append(f"the disk of {some_names(full)} was full or failed: free some space, and start the daemon")
     if set(down) - {*stopped, *engineless, *full}:
-        program = "Docker" if facts.is_attached else "the node process"
+        program = "Docker" if facts.is_attached else "the daemon"
         remedies.append(f"check that {program} runs there and can connect to port 2377 of a manager")
     remedies.append("'swarmlab node rm NODE' removes a node that will not return")
     text = f"{len(down)} of {len(facts.nodes)} nodes are not ready: {some_names(down)}"
@@ -248,7 +246,7 @@ def _networks(facts: ClusterFacts) -> CheckResult:
         machines = len({api.node_network(node).machine for node in facts.nodes if api.hosts_tasks(node)} - {""})
         return problems or f"{count_text(overlays, 'overlay')} on {count_text(machines, 'machine')}; no probe fails"
     lacks = next(filter(None, (api.node_network(node).lacks for node in facts.nodes)), "")
-    return problems or (f"services have no virtual addresses: {lacks}" if lacks else "no trouble was found")
+    return problems or (f"services have no virtual IPs: {lacks}" if lacks else "no problem was found")
 
 
 def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
@@ -279,7 +277,7 @@ def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
     running = (task for task in facts.tasks if task.status.state is api.TaskState.RUNNING)
     hosts = {task.node_id for task in running if any(api.is_own_overlay(one.network) for one in task.networks)}
     for (kind, why), nodes in sorted(lacking.items()):
-        remedy = "remove that cause on the machine, and restart its node process"
+        remedy = "remove that cause on the machine, and restart its daemon"
         if cut_off := sorted(api.name_of(node) for node in nodes if kind == "overlays" and node.id in hosts):
             text = f"the tasks on {some_names(cut_off)} are cut off from their overlays: {why}"
             yield problem(text, f"{remedy}, or drain the node", severe=True)

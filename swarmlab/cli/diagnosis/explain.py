@@ -233,7 +233,7 @@ def _verdict(node: api.NodeVerdict) -> str:
         return "no: " + "; ".join(f"{name}: {reason}" for name, reason in sorted(node.refusals.items()))
     said = [f"{name} {score:.3f}" for name, score in sorted(node.scores.items())]
     if node.room:
-        said = [f"had {node.own} tasks of the service, {node.tasks} in all, room for {node.room}", *said]
+        said = [f"had {node.own} tasks of the service, {node.tasks} in all, capacity for {node.room}", *said]
         said += [f"recent failures: {node.failures}"] if node.failures else []
     placed = f"chosen for {node.placed}" if node.placed else "suitable"
     return f"{placed} ({', '.join(said)})" if said else placed

@@ -85,7 +85,7 @@ def _rights(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
 
 def _lease(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     if status.lease_error and status.acts:
-        remedy = f"apply {_MANIFEST}, which has the Lease and the rights to get and update it"
+        remedy = f"apply {_MANIFEST}, which has the Lease and the RBAC permissions to get and update it"
         return [problem(f"the Lease {status.lease} cannot be held: {status.lease_error}", remedy, severe=True)]
     return lease_text(status)
 
@@ -106,7 +106,7 @@ def _waiting_pods(status: api.KubernetesStatus, names: Sequence[str], count: int
     if status.is_acting or (status.lease_holder and not status.lease_error):
         return f"{text}: {_pods(names, count)}"
     state = "perhaps no instance acts" if status.lease_error and not status.acts else "no instance acts"
-    remedy = f"start 'swarmlab attach --kube' with the rights to write, or {or_}"
+    remedy = f"start 'swarmlab attach --kube' with write permissions, or {or_}"
     return [problem(f"{text}, and {state}: {_pods(names, count)}", remedy, severe=not state.startswith("perhaps"))]
 
 
@@ -143,12 +143,12 @@ def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     found = []
     if status.hints >= LEAST_HINTS and status.followed_hints < FOLLOWED_SHARE * status.hints:
         remedy = (
-            "'swarmlab explain POD' names the hinted node; pods with what is not modelled may not fit there, and "
+            "'swarmlab explain POD' names the hinted node; pods with what is not modeled may not fit there, and "
             f"versions after {TESTED_VERSIONS[-1]} may ignore hints"
         )
         found.append(problem(followed_text(status), remedy))
     if status.open_hints and not (status.is_acting or status.lease_holder):
-        text = f"hints keep room from other pods, and no instance acts: {some_names(status.open_hints)}"
+        text = f"hints withhold capacity from other pods, and no instance acts: {some_names(status.open_hints)}"
         found.append(problem(text, f"'swarmlab attach --kube' removes them, and so does the watchdog of {_MANIFEST}"))
     if status.late_gates:
         deadline = api.format_duration(status.deadline)
@@ -169,7 +169,7 @@ def _unmodelled(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     return [
         problem(f"pods are not bound, since only kube-scheduler can judge {what}: {some_names(names)}", remedy)
         for what, names in pods.items()
-    ] or "no pod waits because of something that is not modelled"
+    ] or "no pod waits because of something that is not modeled"
 
 
 def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:

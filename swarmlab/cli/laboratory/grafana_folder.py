@@ -48,8 +48,8 @@ def prepare_folder() -> None:
             for path in sorted(_FOLDER.rglob("*")):
                 if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):
                     raise api.StateError(
-                        f"--grafana: {path} is no file of this version of swarmlab, wanted: a working directory with "
-                        f"{COMPOSE_FILE}, or without a folder {_FOLDER}"
+                        f"--grafana: {path} is not from this version of swarmlab, wanted: a working directory with "
+                        f"{COMPOSE_FILE}, or without a directory {_FOLDER}"
                     )
         for folder in sorted({home / RUNS, *(parent for path in shipped for parent in path.parents)}):
             if not folder.is_dir():
@@ -63,9 +63,9 @@ def prepare_folder() -> None:
     except OSError as error:
         raise api.StateError(f"--grafana: {error.filename}: {error.strerror}") from error
     if COMPOSE_FILE in missing:
-        print_line(f"Note: {COMPOSE_FILE} and the folder {_FOLDER} are new in this directory", error=True)
+        print_line(f"Note: {COMPOSE_FILE} and the directory {_FOLDER} are new in this directory", error=True)
     if other:
-        note = "differ from those of this version, and stay; delete them to get its files at the next --grafana"
+        note = "differ from those of this version, and were kept; delete them, and --grafana writes new ones"
         print_line(f"Note: the files {', '.join(other)} {note}", error=True)
 
 

@@ -109,7 +109,7 @@ async def make_room(options: argparse.Namespace) -> int:
     if options.apply and missing:
         raise CommandError(f"no moves make room for {name}: {_why_no_room(found)}")
     if not waiting:
-        summary = f"no task of {name} waits for room"
+        summary = f"no task of {name} is pending for lack of capacity"
     elif found.moves:
         some = f"{waiting - missing} of {waiting}" if missing else f"all {waiting}"
         fit = f"{some} waiting tasks" if waiting > 1 else "the waiting task"
@@ -117,11 +117,11 @@ async def make_room(options: argparse.Namespace) -> int:
         proof = "fewer are not enough" if fewest == len(found.moves) else f"{fewest} or more are needed"
         verb = "makes" if len(found.moves) == 1 else "make"
         summary = f"{count_text(len(found.moves), 'move')} {verb} room for {fit}; {proof}"
-        summary += f"\nno room for the others: {_why_no_room(found)}" if missing else ""
+        summary += f"\nno capacity for the others: {_why_no_room(found)}" if missing else ""
     elif missing:
         summary = f"no moves make room for {name}: {_why_no_room(found)}"
     else:
-        summary = f"there is room for {name} now"
+        summary = f"there is capacity for {name} now"
     shown = replace(found, kept=()) if options.output in ("table", "wide") else found
     show_plan(shown, names, options.output, summary=summary)
     return Exit.OK

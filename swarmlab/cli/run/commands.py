@@ -132,7 +132,11 @@ def hints(cluster: "EmbeddedCluster") -> list[str]:
         export.append(f"  export DOCKER_HOST={cluster.docker_api.address}  # for the docker command")
     lacks = next(filter(None, (daemon.executor.lacks for daemon in cluster.daemons.values())), "")
     return [
-        *([f"Services have no virtual addresses, so their names stand for their tasks: {lacks}."] if lacks else []),
+        *(
+            [f"Services have no virtual IPs, so their names resolve to the IPs of their tasks: {lacks}."]
+            if lacks
+            else []
+        ),
         "In a second terminal:",
         *export,
         f"  swarmlab service create --name web --replicas 4 {example}",

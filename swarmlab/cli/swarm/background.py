@@ -51,28 +51,26 @@ async def ensure_daemon(options: argparse.Namespace, socket: Path) -> subprocess
         )
         if names := ", ".join(late):
             raise api.Precondition(
-                f"{names}: the node process at {socket} runs already, and only its start can use this; stop it and run "
+                f"{names}: the daemon at {socket} runs already, and only its start can use this; stop it and run "
                 "'swarmlab daemon' with it"
             )
         return None
     directory = state_directory(options.state_dir)
     if socket != directory / DAEMON_SOCKET:
         raise api.Precondition(
-            f"no node process answers at {socket}; start one with 'swarmlab daemon', or use --state-dir instead of "
+            f"no daemon answers at {socket}; start one with 'swarmlab daemon', or use --state-dir instead of "
             "--socket to start one in the background"
         )
     process, log = _start(options, directory)
     deadline = time.monotonic() + START_SECONDS
     while not is_alive(socket):
         if process.poll() is not None:
-            raise CommandError(
-                f"the node process did not start (exit code {process.returncode}):\n{_tail(log)}", Exit.STATE
-            )
+            raise CommandError(f"the daemon did not start (exit code {process.returncode}):\n{_tail(log)}", Exit.STATE)
         if time.monotonic() > deadline:
-            raise CommandError(f"the node process {process.pid} does not answer at {socket}:\n{_tail(log)}", Exit.STATE)
+            raise CommandError(f"the daemon {process.pid} does not answer at {socket}:\n{_tail(log)}", Exit.STATE)
         await asyncio.sleep(_LOOK_SECONDS)
     print(
-        f"Started a node process in the background: pid {process.pid}, socket {socket}, log {log}.\n"
+        f"Started a daemon in the background: pid {process.pid}, socket {socket}, log {log}.\n"
         f"'kill {process.pid}' stops it, 'swarmlab daemon --state-dir {directory}' runs it in the foreground.",
         file=sys.stderr,
     )

@@ -34,7 +34,7 @@ async def process_at(options: argparse.Namespace, *, start: bool = False) -> Asy
 
     try:
         if not is_alive(socket):
-            raise Unreachable(f"no node process answers at {socket}; 'swarmlab daemon' starts one")
+            raise Unreachable(f"no daemon answers at {socket}; 'swarmlab daemon' starts one")
         async with Client(socket, JOIN_SECONDS) as client:
             try:
                 yield client
@@ -42,7 +42,7 @@ async def process_at(options: argparse.Namespace, *, start: bool = False) -> Asy
                 if process is not None and (await client.node_process()).state is api.DaemonState.INACTIVE:
                     process.terminate()
                     process.wait()
-                    print("Stopped the node process again, since it is in no swarm.", file=sys.stderr)
+                    print("Stopped the daemon again, since it is in no swarm.", file=sys.stderr)
                 raise
     except api.Unsupported as error:
         if "Method not found" not in str(error):

@@ -33,7 +33,7 @@ async def daemon(options: argparse.Namespace) -> int:
     stop = stop_event()
     async with Daemon(config) as process:
         freeze_gc()
-        _announce(f"node process of {config.state_dir}, socket {process.socket}")
+        _announce(f"daemon of {config.state_dir}, socket {process.socket}")
         if process.docker_api is not None:
             _announce(f"for the docker command: export DOCKER_HOST={process.docker_api.address}")
         if process.metrics is not None:

@@ -46,7 +46,7 @@ _HELP = (
     ("↑ ↓ PgUp PgDn Home End", "select a node"),
     ("Enter", "show the tasks of the node, then the output of the selected task; Esc: back"),
     ("s", "sort by name, tasks, reserved, status"),
-    ("/", "show only nodes with a text in their name, status, labels or services; Esc shows all"),
+    ("/", "show only nodes with a string in their name, status, labels or services; Esc shows all"),
     ("g", "switch between rows and a map of all nodes: name, load, running tasks"),
     ("d, a", "drain or activate the selected node, after confirmation"),
     ("r", "plan moves to balance the nodes, and start them after confirmation"),

@@ -53,7 +53,7 @@ class DisruptionTracker:
     def races(self) -> Iterator[str]:
         """Return a note for each service whose nodes depend on the order of stops. Real ones never coincide."""
         for name in sorted(self._racing):
-            yield f"{name}: a waiting task takes the room that is free first, which may be on another node"
+            yield f"{name}: a pending task takes the first free capacity, which may be on another node"
 
     def _on_commit(self, event: Committed) -> None:
         now = self._cluster.events.now

@@ -120,7 +120,7 @@ class MemberLifecycle(Generic[C]):
         if storage.has_log() and not storage.has_log_keys():
             raise api.StateError(
                 "the keys of the manager's log, keys.json, are missing. If the other managers have a quorum, delete "
-                f"the folder manager/ and restart; otherwise restore the keys, or {REJOIN}"
+                f"the directory manager/ and restart; otherwise restore the keys, or {REJOIN}"
             )
         if storage.has_staged_key():
             # The keys of the log decide which of the two unlock keys counts.

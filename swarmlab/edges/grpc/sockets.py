@@ -96,7 +96,7 @@ def prepare(path: Path) -> None:
         )
     if is_alive(path):
         raise api.StateError(
-            f"socket {path}: another server answers there; stop it, or choose another folder with --socket PATH"
+            f"socket {path}: another server answers there; stop it, or choose another directory with --socket PATH"
         )
     try:
         path.unlink(missing_ok=True)

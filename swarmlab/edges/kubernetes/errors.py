@@ -79,7 +79,7 @@ def to_refusal(server: str, request: str, failure: FailureStatus, login_remedy: 
         if " cannot impersonate " in message:
             request = "impersonate the user of the kubeconfig's field `as`"
         text = (
-            f"{user} lacks the right to {request} (403); grant it with a role, "
+            f"{user} lacks the RBAC permission to {request} (403); grant it with a role, "
             "as examples/kubernetes/swarmlab.yml does (`swarmlab demo examples` writes the file)"
         )
     elif status == 410:

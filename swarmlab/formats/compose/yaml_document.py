@@ -239,7 +239,7 @@ class Item:
     def text(self) -> str:
         """Return a scalar as text, with the values of its variables."""
         if not isinstance(self.node, yaml.ScalarNode) or self.is_null:
-            raise self.error(f"{self.shape()}, wanted: a text")
+            raise self.error(f"{self.shape()}, wanted: a string")
         if "$" in self.node.value:
             self.document.check_dotenv(self.node.value)
 
@@ -385,7 +385,7 @@ class Section(Item):
                     raise self.document.error(mark, self._path("<<"), "wanted: another mapping to merge in")
                 continue
             if not isinstance(key_node, yaml.ScalarNode):
-                raise self.document.error(mark, self.key, "a key must be a text")
+                raise self.document.error(mark, self.key, "a key must be a string")
             if key_node.value in own:
                 first = own[key_node.value][0].start_mark.line + 1
                 raise self.document.error(mark, self._path(key_node.value), f"given twice, first in line {first}")

@@ -94,7 +94,7 @@ TITLE = Label("title", of="names of the arms on the dashboards")
 MEASURE = Label("measure", of="names of the [placement metrics](metrics.md)")
 BOUND = Label("bound", ("low", "mean", "high"))
 VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "kept", "failed", "none"))
-GATE = Label("gate", of="the limits that were set with `ab --gate`")
+GATE = Label("gate", of="the thresholds of `ab --gate`")
 #: {range of the waits of jobs: its longest wait in seconds}
 WAIT_RANGES = {
     "no wait": 0,
@@ -143,12 +143,12 @@ _DEFINITIONS = {
         "swarmlab_services": _series("Services of the cluster", swarmkit="swarm_manager_services_total"),
         "swarmlab_networks": _series("Networks of the cluster", swarmkit="swarm_manager_networks_total"),
         "swarmlab_network_troubles": _series(
-            "Current faults of overlay networks. "
-            f"The first {MOST_NETWORK_TROUBLES} have all labels, and further faults are counted only by cause",
+            "Current problems of overlay networks. "
+            f"The first {MOST_NETWORK_TROUBLES} have all labels, and further ones are counted only by cause",
             Label("cause", get_args(api.NetworkCause)),
             Label("network", of="names of the networks"),
             HOSTNAME,
-            Label("peer", of="the other node, if the fault is between two nodes"),
+            Label("peer", of="the other node, if the problem is between two nodes"),
         ),
         "swarmlab_secrets": _series("Secrets of the cluster", swarmkit="swarm_manager_secrets_total"),
         "swarmlab_configs": _series("Configs of the cluster", swarmkit="swarm_manager_configs_total"),
@@ -160,13 +160,13 @@ _DEFINITIONS = {
             "Share of the node's resource that is reserved by tasks", NODE, HOSTNAME, RESOURCE
         ),
         "swarmlab_node_used_ratio": _series(
-            "Share of the node's resource that its tasks use; absent if none has a recent sample",
+            "Utilization of the node's resource by its tasks; absent if none has a recent sample",
             NODE,
             HOSTNAME,
             RESOURCE,
         ),
-        "swarmlab_service_used_cpus": _series("CPUs that the measured tasks of the service use", SERVICE),
-        "swarmlab_service_used_memory_bytes": _series("Memory that the measured tasks of the service use", SERVICE),
+        "swarmlab_service_used_cpus": _series("CPU usage of the service's measured tasks", SERVICE),
+        "swarmlab_service_used_memory_bytes": _series("Memory usage of the service's measured tasks", SERVICE),
         "swarmlab_service_replicas_desired": _series(
             "Desired number of tasks; for a global service or a job, the number that should run now",
             SERVICE,
@@ -176,7 +176,7 @@ _DEFINITIONS = {
             "Tasks of the service that are running and should run", SERVICE, unit="tasks"
         ),
         "swarmlab_service_skew_tasks": _series(
-            "Largest difference between two ready nodes in their number of the service's tasks", SERVICE
+            "Skew: the largest difference in the service's task count between two ready nodes", SERVICE
         ),
         "swarmlab_service_failures_total": _series(
             "Tasks of the service that failed or were rejected", SERVICE, unit="tasks"
@@ -197,15 +197,15 @@ _DEFINITIONS = {
             "Duration of a scheduling round, without the commit", buckets=(0.001, 0.01, 0.1, 1.0)
         ),
         "swarmlab_scheduler_wait_duration_seconds": _series(
-            "Time from the creation of a task until it has a node", buckets=(0.1, 1.0, 10.0, 60.0)
+            "Scheduling latency: time from the creation of a task until it has a node", buckets=(0.1, 1.0, 10.0, 60.0)
         ),
         "swarmlab_scheduler_pending_tasks": _series(
-            "Tasks without a node, by reason", Label("reason", get_args(api.PendingCode))
+            "Pending tasks, by reason", Label("reason", get_args(api.PendingCode))
         ),
         "swarmlab_service_replicas_awaiting_data": _series(
-            "Replicas that wait for the node with their volume or folder",
+            "Replicas that wait for the node with their volume or bind mount",
             SERVICE,
-            Label("data", of="names of volumes, and paths of folders"),
+            Label("data", of="names of volumes, and paths of bind mounts"),
             HOSTNAME,
         ),
         "swarmlab_strategy_info": _series(
@@ -226,11 +226,9 @@ _DEFINITIONS = {
         "swarmlab_manager_policy_differs": _series(
             "1 for a manager whose flags, files or version differ from the policy of the cluster", HOSTNAME, unit=""
         ),
-        "swarmlab_plugin_process_memory_bytes": _series(
-            "Resident memory of the process in which a manager runs your strategies and plugins"
-        ),
+        "swarmlab_plugin_process_memory_bytes": _series("Resident memory of a manager's plugin process"),
         "swarmlab_plugin_left_out": _series(
-            "1 while a strategy or plugin is not called because of its errors", PLUGIN, HOOK, unit=""
+            "1 while a strategy or plugin is suspended after errors (open circuit breaker)", PLUGIN, HOOK, unit=""
         ),
     },
     "Placement": {
@@ -238,8 +236,11 @@ _DEFINITIONS = {
             "Coefficient of variation of the load of the ready nodes; 0 if all loads are equal", LOAD
         ),
         "swarmlab_placement_allocated_ratio": _series("Reserved share of the ready nodes' resource", RESOURCE),
+        "swarmlab_placement_stranded_ratio": _series(
+            "Stranded capacity: share of the free resource that is on nodes where a typical task does not fit", RESOURCE
+        ),
         "swarmlab_placement_fragmentation_ratio": _series(
-            "Share of the free resource that is on nodes where a typical task does not fit", RESOURCE
+            "Older name of `swarmlab_placement_stranded_ratio`; it is not the metric `fragmentation` of `ab`", RESOURCE
         ),
         "swarmlab_placement_nodes_used": _series("Ready nodes with a task that is not global", unit="nodes"),
         "swarmlab_placement_regret_ratio": _series("Relative distance of the last evaluated plan from the optimum"),
@@ -423,9 +424,9 @@ _DEFINITIONS = {
             shown_by="run",
         ),
     },
-    "Arms of a comparison": {
+    "Arms of an A/B test": {
         "swarmlab_arm_position": _series(
-            "Position of the arm in its comparison: 0 for the baseline and for a live cluster",
+            "Position of the arm in its A/B test: 0 for the baseline and for a live cluster",
             RUN,
             ARM,
             TITLE,
@@ -433,7 +434,7 @@ _DEFINITIONS = {
             shown_by="arm",
         ),
         "swarmlab_arm_measure": _series(
-            "Present value of the measures that `ab` judges, of those of plugins, and of `broken_affinity`, "
+            "Current value of the metrics that `ab` judges, of custom metrics, and of `broken_affinity`, "
             "`imbalance_tasks`, `packing`, `nodes_used`, "
             "`nodes_empty`, `waiting` and `moves`. A run with jobs adds `jobs_waiting`, `jobs_running`, "
             "`wait_seconds_mean`, `wait_seconds_oldest` and `allocation_*`",
@@ -441,11 +442,11 @@ _DEFINITIONS = {
             ARM,
             TITLE,
             MEASURE,
-            unit="the measure's unit",
+            unit="the metric's unit",
             shown_by="arm",
         ),
         "swarmlab_arm_objective": _series(
-            "The measure is an objective of a live arm: 1 if higher is better, -1 if lower is",
+            "The metric is an objective of a live arm: 1 if higher is better, -1 if lower is",
             RUN,
             ARM,
             TITLE,
@@ -462,7 +463,7 @@ _DEFINITIONS = {
             shown_by="arm",
         ),
         "swarmlab_arm_node_load_ratio": _series(
-            "Reserved or used share of the CPU or the memory of these nodes, whichever is larger",
+            "Reserved share or utilization of these nodes, for CPU or memory, whichever is larger",
             RUN,
             ARM,
             TITLE,
@@ -488,7 +489,7 @@ _DEFINITIONS = {
             TITLE,
             VERDICT,
             Label("summary", of="the verdict as a sentence"),
-            Label("conditions", of="aim, seeds, confidence and workload of the runs"),
+            Label("conditions", of="objective, seeds, confidence and workload of the runs"),
             unit="",
             shown_by="run",
         ),
@@ -518,7 +519,7 @@ _DEFINITIONS = {
             MEASURE,
             Label("judged", ("yes", "no")),
             VERDICT,
-            Label("description", of="the measure in words"),
+            Label("description", of="descriptions of the metrics"),
             Label("percent", ("yes", "no")),
             GATE,
             unit="",
@@ -548,7 +549,7 @@ _DEFINITIONS = {
             "Time of the last sample of the run, in seconds since 1970", RUN, shown_by="run"
         ),
         "swarmlab_experiment_outcome": _series(
-            "Result of a whole run, by measure", RUN, ARM, MEASURE, unit="the measure's unit", shown_by="run"
+            "Result of a whole run, by metric", RUN, ARM, MEASURE, unit="the metric's unit", shown_by="run"
         ),
         "swarmlab_experiment_difference_ratio": _series(
             "Relative difference of the candidate from the baseline, with its confidence interval",
@@ -559,23 +560,23 @@ _DEFINITIONS = {
             shown_by="run",
         ),
         "swarmlab_experiment_difference": _series(
-            "Difference of the candidate from the baseline in the measure's unit; it exists even if the baseline is 0",
+            "Difference of the candidate from the baseline in the metric's unit; it exists even if the baseline is 0",
             RUN,
             ARM,
             MEASURE,
             BOUND,
-            unit="the measure's unit",
+            unit="the metric's unit",
             shown_by="run",
         ),
         "swarmlab_experiment_gate_figure": _series(
-            "Value that is compared with the gate's limit, with its confidence interval",
+            "Value that is compared with the threshold, with its confidence interval",
             RUN,
             ARM,
             MEASURE,
             GATE,
             Label("of", ("share", "difference", "value")),
             BOUND,
-            unit="the limit's unit",
+            unit="the threshold's unit",
             shown_by="run",
         ),
     },

@@ -92,7 +92,7 @@ def _explain_same(comparison: Comparison) -> str:
     nearest = max(changed, key=_share_of_floor)
     info = metric_info(nearest.metric, is_own=nearest.is_own)
     least = f"{format_amount(info.factor * nearest.floor)}{info.unit}"
-    return f"At most, {describe_change(nearest)}; only a certain change of {least} or more would count."
+    return f"At most, {describe_change(nearest)}; only a significant change of {least} or more would count."
 
 
 def _share_of_floor(effect: MetricChange) -> float:

@@ -89,7 +89,7 @@ def choose_aim(baseline: ArmAims, candidate: ArmAims, runs: RunMeasures, usual: 
     def keep_usable(aims: Mapping[str, str]) -> list[tuple[str, str]]:
         for owner, aim in aims.items():
             if not find_levels(aim, runs):
-                unusable.append(f"{owner} aims at {aim.partition(':')[0]}, which these runs lack")
+                unusable.append(f"{owner} has the objective {aim.partition(':')[0]}, which these runs lack")
         return [(owner, aim) for owner, aim in aims.items() if find_levels(aim, runs)]
 
     def create(found: Sequence[tuple[str, str]], source: Literal["declared", "assumed"]) -> Aim:
@@ -124,7 +124,7 @@ def require_known_aims(plugins: Mapping[str, str], metrics: Collection[str]) -> 
         if not find_levels(aim, RunMeasures(metrics, {}, {})):
             directed = [f"{name}:{better_direction(name) or 'lower'}" for name in metrics if name not in ADVISORY]
             near = get_close_matches(aim, [*GENERAL_AIMS, *directed], n=1)
-            raise api.InvalidSpec(f"{plugin} has the aim {aim!r}, {_WANTED}{api.did_you_mean(near)}")
+            raise api.InvalidSpec(f"{plugin} declares aim = {aim!r}, {_WANTED}{api.did_you_mean(near)}")
 
 
 def _list_measures(runs: RunMeasures) -> list[tuple[str, str]]:

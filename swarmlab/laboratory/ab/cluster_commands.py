@@ -59,8 +59,8 @@ _ROLLOUTS = (
 )
 _GATE_PATCH = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [{"name": GATE}]}}}})
 _DOCKER_KEEPS = (
-    "A service stays there for an hour after an update, and for good if its image declares a volume or cannot be read. "
-    "'swarmlab rebalance plan' says why tasks stay."
+    "There, a service cannot move for an hour after an update, nor if its image declares a volume or cannot be read. "
+    "'swarmlab rebalance plan' says why tasks do not move."
 )
 _DOWNTIME = (
     "A service with one replica has brief downtime when it moves, unless its updates start first. It loses the data "

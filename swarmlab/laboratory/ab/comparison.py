@@ -363,7 +363,10 @@ def compare_arms(
             find_metric(metric, [effect.metric for effect in effects])
     wanted = WORSE if WORSE in (verdict, *undone.values()) else INCONCLUSIVE
     if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
-        verdict, reason = wanted, f"{'more' if wanted == WORSE else 'perhaps more'} undone work: {', '.join(deciding)}"
+        verdict, reason = (
+            wanted,
+            f"{'more' if wanted == WORSE else 'perhaps more'} unfinished work: {', '.join(deciding)}",
+        )
         effects = [
             replace(one, counts=True, verdict=wanted, role="harm") if one.metric in deciding else one for one in effects
         ]

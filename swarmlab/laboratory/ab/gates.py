@@ -102,9 +102,9 @@ def parse_gate(text: str) -> Gate:
     """
     match = _FORM.fullmatch(text)
     if match is None or (match[5] and not match[3] and float(match[4])):
-        raise api.InvalidSpec(f"gate {text!r}, wanted: {WANTED}")
+        raise api.InvalidSpec(f"threshold {text!r}, wanted: {WANTED}")
     metric, sign, plus, number, percent = match.groups()
-    require_comparable(metric, f"gate {text!r}")
+    require_comparable(metric, f"threshold {text!r}")
     limit = float(number) * (-1 if plus == "-" else 1) / (100 if percent else 1)
     of = "share" if percent else "difference" if plus else "value"
     return Gate(text=" ".join(text.split()), metric=metric, above=sign == "<=", limit=limit, of=of)
@@ -171,9 +171,9 @@ def to_gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> G
 
 
 def judge_gates(gates: Sequence[GateResult]) -> tuple[str, str]:
-    """Return the verdict of the gates and its reason. A candidate that keeps all gates counts as the same."""
+    """Return the verdict of the gates and its reason. A candidate that passes all gates counts as the same."""
     for verdict, word in ((WORSE, "failed"), (INCONCLUSIVE, INCONCLUSIVE)):
         found = [gate.gate for gate in gates if gate.verdict == word]
         if found:
             return verdict, f"{word}: {', '.join(found)}"
-    return SAME, f"{'the gate is' if len(gates) == 1 else f'all {len(gates)} gates are'} kept"
+    return SAME, "passed the threshold" if len(gates) == 1 else f"passed all {len(gates)} thresholds"

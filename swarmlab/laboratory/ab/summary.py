@@ -49,7 +49,7 @@ def _describe_price(comparison: Comparison, sentence: str) -> str:
         return ""
     new, old = format_amount(moves.candidate), format_amount(moves.baseline)
     noun = "move" if new == "1" else "moves"
-    return f", {'at the price of' if moves.difference > 0 else 'with'} {new} {noun} instead of {old}"
+    return f", {'at the cost of' if moves.difference > 0 else 'with'} {new} {noun} instead of {old}"
 
 
 def with_aim_summary(comparison: Comparison) -> Comparison:
@@ -153,8 +153,8 @@ def _undone_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     effect = next(effect for effect in comparison.effects if effect.metric in comparison.undone)
     verdict, change = _describe_verdict(comparison, baseline), describe_change(effect)
     if comparison.verdict == WORSE:
-        return [f"{verdict}, because it leaves more work undone: {change}"]
-    return [f"{verdict}, because it may leave more work undone: {change}", f"More {more} are needed"]
+        return [f"{verdict}, because it leaves more work unfinished: {change}"]
+    return [f"{verdict}, because it may leave more work unfinished: {change}", f"More {more} are needed"]
 
 
 def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:

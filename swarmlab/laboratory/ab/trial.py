@@ -187,7 +187,7 @@ class Trial:
         """Return how the candidate or the baseline uses chance, if all seeds run the same tasks; otherwise nothing."""
         for arm in (candidate, baseline) if self.plan.same_tasks else ():
             if source := find_chance(self._create_job(arm, self.plan.first_seed).run, self._own_chance):
-                return f"{self._arms[arm].label} uses chance ({source})"
+                return f"{self._arms[arm].label} is randomized ({source})"
         return ""
 
     def _can_compare(self) -> bool:
@@ -383,7 +383,7 @@ class Trial:
             if isinstance(result, FailedRun) and not isinstance(self.results[baseline].get(seed), FailedRun)
         ]
         if any(failure.never_ends for failure in failures):
-            reason = "it leaves work undone, and preempts jobs for ever"
+            reason = "it leaves work unfinished, and preempts jobs forever"
             comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason, basis="")
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None

@@ -324,7 +324,7 @@ class RayBackend(Backend[RunResult]):
 
 def _run_in(folder: str, job: RunJob) -> JobResult:
     if not Path(folder).is_dir():
-        return FailedRun(error=f"folder {folder} does not exist on a machine of the Ray cluster", hopeless=True)
+        return FailedRun(error=f"directory {folder} does not exist on a machine of the Ray cluster", hopeless=True)
     os.chdir(folder)
     return run_job(job)
 

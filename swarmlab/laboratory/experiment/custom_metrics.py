@@ -98,7 +98,7 @@ class CustomMetrics:
                 metrics[name] = fmean(later)
                 series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
             if len(later) < (count := sum(at >= run.warmup / 1e9 for at in samples)):
-                notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
+                notes.append(f"The custom metric {name} has a value in only {len(later)} of {count} samples")
         measuring = {*self._own.measure_names.plugins.values()}
         silent = [
             f"{hook.plugin} has measured nothing; the workload may lack the labels that it reads"

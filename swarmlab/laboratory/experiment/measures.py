@@ -212,7 +212,7 @@ def require_comparable(name: str, text: str) -> None:
     """Raise `InvalidSpec` for a metric that depends on the machine; `text` says where the user named it."""
     if name in ADVISORY or name in {_without_units(metric) for metric in ADVISORY}:
         raise api.InvalidSpec(
-            f"{text}: {name} depends on the machine and its load, so a comparison of it is chance; "
+            f"{text}: {name} depends on the machine and its load, so its differences are noise; "
             "'swarmlab bench scheduler --strategy NAME' measures the time of decisions"
         )
 

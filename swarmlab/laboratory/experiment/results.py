@@ -107,7 +107,7 @@ def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) ->
         except OSError as error:
             raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
         if head and not set(wanted) <= set(head.strip().split(",")):
-            raise api.StateError(f"{path} is no result of such a run and would be lost, wanted: another folder")
+            raise api.StateError(f"{path} is not a result of such a run and would be lost, wanted: another directory")
 
 
 def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:

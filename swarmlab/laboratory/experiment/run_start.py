@@ -148,5 +148,5 @@ def describe_placeless(trace: Trace, view: Snapshot, rejected: int, elapsed: int
     why = Counter(task.status.err for task in waiting).most_common(1)[0][0]
     return (
         f"{count:,} of {len(trace):,} tasks get no machine, of {join_names(name for name, _ in names.most_common())}: "
-        f"{why}; add machines with the room and the labels that they need, or take them out of the workload"
+        f"{why}; add machines with the capacity and the labels that they need, or take them out of the workload"
     )

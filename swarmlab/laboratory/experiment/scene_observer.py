@@ -110,7 +110,7 @@ class TaskSeries:
 def check_length(moves: int) -> None:
     """Raise TooLarge if a page cannot play so many changes."""
     if moves > MOST_CHANGES:
-        raise api.TooLarge(f"the page plays runs in which tasks change their place at most {MOST_CHANGES:,} times")
+        raise api.TooLarge(f"the web UI plays runs in which tasks change nodes at most {MOST_CHANGES:,} times")
 
 
 class _WorkloadRecording:
@@ -140,7 +140,7 @@ class _WorkloadRecording:
 
     def _check_size(self) -> None:
         if (nodes := self._nodes) > MOST_NODES:
-            raise api.TooLarge(f"the page plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
+            raise api.TooLarge(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
         check_length(self._recorder.moves // _UNSEEN)
 
     def scene(self) -> Scene:

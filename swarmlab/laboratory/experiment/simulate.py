@@ -144,7 +144,7 @@ class DecisionLog:
 AFTER = api.seconds(5)
 #: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
-_USE_JOBS = "; with the step `| jobs`, a run has each end at its time"
+_USE_JOBS = "; with the transform `| jobs`, a run has each end at its time"
 
 
 def simulate(
@@ -409,11 +409,11 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
     _refuse_uncalled_hooks(host, "swarmlab_power", "swarmlab_measure")
     notes = [*notes, *check_machines(trace.machines, host)]
     if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=needs_meter(trace, host))):
-        raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
+        raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the transform `| jobs`")
     is_about_moves = run.rebalance or run.move_time or find_settings(run.parameters, host)
     if is_about_moves and not any(map(is_service, trace.kinds)):
         raise api.InvalidSpec(
-            f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the step `| services`"
+            f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the transform `| services`"
         )
     profile = choose_profile(run.platform, trace)
     if profile.has_pods:
@@ -492,7 +492,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
         last_events = {event.machine: event.event for event in trace.events}
         if not has_ended and (down := [*last_events.values()].count("stop")):
             notes.append(
-                f"Machines that stop and do not return: {down:,}. The step `failures` repairs none after its `span`"
+                f"Machines that stop and do not return: {down:,}. The transform `failures` repairs none after `span`"
             )
     if cancelled := len(np.unique(trace.job[player.progress.times.cancelled >= 0])):
         notes.append(
@@ -554,7 +554,7 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host) ->
     if host.hooks.queues and (unknown := sum(not job.requested for job in trace.jobs)):
         notes.append(
             f"Jobs without a requested time, which a queue expects to run for 100 years: {unknown:,}. "
-            "The step `| requests:1` shows it the true run times"
+            "The transform `| requests:1` shows it the true run times"
         )
     labelled = [trace.kinds[kind] for kind in np.unique(trace.kind[of_jobs]).tolist() if trace.kinds[kind].labels]
     if labelled and host.hooks.affinities:

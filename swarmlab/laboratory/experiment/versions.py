@@ -230,8 +230,8 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
         (f"--rebalance {run.rebalance}", result.run.rebalance != run.rebalance),
         (f"--platform {run.platform}", result.run.follows_placer != run.follows_placer),
         ("--move-time", result.run.move_time != run.move_time),
-        (f"the measures of {', '.join(run.measures)}", result.run.measures != run.measures),
-        ("the baseline's measures", run.checkout != run.baseline_checkout != result.run.baseline_checkout),
+        (f"the custom metrics of {', '.join(run.measures)}", result.run.measures != run.measures),
+        ("the baseline's custom metrics", run.checkout != run.baseline_checkout != result.run.baseline_checkout),
     ):
         if is_ignored:
             return FailedRun(error=f"the other version of swarmlab ignores {what}, wanted: a later one", hopeless=True)

@@ -406,8 +406,8 @@ function appendToolbar(root, view, onChange) {
       onChange();
     };
   }
-  const choice = appendElement(bar, "select", { ariaLabel: "colours", hidden: view.colourKeys.length < 2 });
-  for (const key of view.colourKeys) appendElement(choice, "option", { textContent: `Colour by ${key}` });
+  const choice = appendElement(bar, "select", { ariaLabel: "colors", hidden: view.colourKeys.length < 2 });
+  for (const key of view.colourKeys) appendElement(choice, "option", { textContent: `Color by ${key}` });
   const legend = appendElement(bar, "span", { textContent: "Wait:", hidden: view.colourKey !== "wait" });
   for (const { label, colour } of WAIT_CLASSES) {
     appendElement(legend, "span", { textContent: label }).style.borderColor = colour;

@@ -100,7 +100,7 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
         *_overview(title, sweep.verdict, to_sweep_overview(sweep)),
         *_sweep_curves(sweep.reports, sweep.workloads),
         "<h2>Each workload</h2>",
-        "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
+        "<p class=note>The worst verdict counts. Each workload is an A/B test with its own confidence level.</p>",
         *(f"<p>{escape(line)}</p>" for line in aim_lines(sweep.reports, sweep.workloads)),
     ]
     for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
@@ -216,7 +216,9 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
     top = [
         section("Mean of each arm", describe_means(report), ChartGrid(bars, 0.8 + 0.25 * len(report.plan.arms))),
         section("What decided", lines, run_charts.over_time_charts(runs, varying)),
-        section("Usage of each node", f"CPU or memory, whichever is fuller. {nodes}", run_charts.usage_charts(firsts)),
+        section(
+            "Utilization of each node", f"CPU or memory, whichever is fuller. {nodes}", run_charts.usage_charts(firsts)
+        ),
     ]
     return top, [
         section("Over time", lines, run_charts.over_time_charts(runs, run_charts.usual_panels(example, deciding))),
@@ -237,14 +239,14 @@ def to_document(title: str, body: Sequence[str]) -> str:
 def _picture(scene: "Scene | str") -> str:
     """Return the page of the scene, in a frame that keeps its style and script apart from the report."""
     if isinstance(scene, str):
-        return f"<p class=note>There is no picture of a run: {escape(scene)}.</p>" if scene else ""
+        return f"<p class=note>There is no playback of a run: {escape(scene)}.</p>" if scene else ""
     from swarmlab.serving.page import page_html  # Reports of jobs can save this import.
 
     # In single quotes, since the scene is full of double ones.
     document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")
     names = " and ".join(panel.strategy for panel in scene.panels)
     return (
-        f"<p class=note>{escape(scene.name)} The figures in this picture are of that seed alone.</p>\n"
+        f"<p class=note>{escape(scene.name)} The numbers in this playback cover only that seed.</p>\n"
         f"<iframe class=scene sandbox=allow-scripts title=\"{escape(names)}\" srcdoc='{document}'></iframe>"
     )
 

@@ -67,7 +67,7 @@ def _cases(suite: Element, comparison: Comparison) -> None:
     for gate in comparison.gates:
         case = _case(suite, gate.gate)
         if gate.verdict == "failed":
-            SubElement(case, "failure", message=f"exceeds the bound by {format_number(gate.excess)}")
+            SubElement(case, "failure", message=f"exceeds the threshold by {format_number(gate.excess)}")
         elif gate.verdict == INCONCLUSIVE:
             SubElement(case, "skipped", message=INCONCLUSIVE)
     for effect in comparison.effects:

@@ -156,7 +156,7 @@ def _conditions(report: TrialReport, seed: int | None) -> str:
     sure = f"{100 * report.plan.rules.confidence:g} % confidence"
     if report.plan.same_tasks:
         sure += " for these recorded tasks alone" + ("" if report.plan.has_intervals else ", so there are no intervals")
-    pictures = "" if seed is None else f" The pictures show seed {seed} alone."
+    pictures = "" if seed is None else f" The charts show seed {seed} alone."
     return " ".join(
         [*aim_lines([report.for_readers()]), f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"]
     )
@@ -181,7 +181,7 @@ class _ScorecardRow(NamedTuple):
             *(["figures in %" if self.gate else "in %"] if percent else []),
             *([f"{better} is better"] if better and not self.gate else []),
         ]
-        description = f"gate {self.gate}" if self.gate else metric
+        description = f"threshold {self.gate}" if self.gate else metric
         description += (f" ({', '.join(notes)})" if notes else "") + (f", the {words}" if words != metric else "")
         return metric, _YES[self.judged], self.verdict or "none", description, _YES[percent], self.gate
 

@@ -322,7 +322,7 @@ def list_notes(report: TrialReport) -> list[str]:
 
     notes = [
         *(f"Failed: {line}" for line in list_failures(report)[:1]),
-        *(["The comparison was interrupted: these are partial results."] if report.interrupted else []),
+        *(["The A/B test was interrupted: these are partial results."] if report.interrupted else []),
         *(f"{note}." for note in report.plugin_notes[:1]),
         *of_each(lambda one: one.warnings),
         *of_each(lambda one: [one.possible_loss]),

@@ -29,7 +29,7 @@ _ROUTINE = (SHIFTED_TIMES, LATE_ARRIVALS, OVERRUNS, MEAN_WAIT_NOTE, LIMITED)
 MOST_GROUPS = 20
 #: From this relative change on, the two values say more than a percentage.
 _HUGE_CHANGE = 10.0
-_CLUSTERS = {DOCKER_SWARM: "a Docker Swarm", KUBERNETES: "Kubernetes", OWN_CLUSTER: "swarmlab's own cluster"}
+_CLUSTERS = {DOCKER_SWARM: "a Docker Swarm", KUBERNETES: "Kubernetes", OWN_CLUSTER: "the built-in orchestrator"}
 WAITS_TITLE = "mean waits in seconds"
 
 
@@ -175,13 +175,13 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     """Return the notes that explain the results. `is_short`: without those about the usual method."""
     plan = report.plan
     found = [
-        f"{comparison.candidate} did less work, which can flatter any metric or gate. So its gains are inconclusive."
+        f"{comparison.candidate} did less work, which can flatter any metric or threshold. Its gains are inconclusive."
         for comparison in report.comparisons
         if comparison.undone and comparison.verdict == WORSE
     ]
     found += _interval_notes(report, is_short=is_short)
     if plan.seeds == 1:
-        found.append("One seed does not show how much the metrics vary by chance.")
+        found.append("One seed does not show how much the metrics vary between seeds.")
     found += [
         f"{comparison.candidate} and {comparison.baseline} made the same decisions at every seed."
         for comparison in report.all_comparisons
@@ -200,7 +200,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
         if arm not in explained and {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]
     if report.interrupted:
-        found.append("The comparison was interrupted: these are partial results.")
+        found.append("The A/B test was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
     notes = _list_run_notes(report, explained)
     shown = notes[: _SITE_NOTES if is_about_site(plan.arms) else NOTES]
@@ -283,7 +283,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
         return [
             "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
             + MORE_INSTANCES,
-            f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
+            f"The verdicts hold for these tasks alone. Their {sure} confidence covers only randomness within a run.",
         ][: 1 if is_short else None]
     found = list(_confidence_notes(report, sure))
     if plan.window:
@@ -292,13 +292,13 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
         found.append("A period inherits no backlog from the one before, so waits can be shorter than in one whole run.")
     elif plan.same_tasks:
         found.append(
-            "Each seed ran the same jobs, with the scheduler's cycles at other times. The intervals cover that chance, "
-            "but neither the error of the replay nor other days; --windows N compares on N parts of the log."
+            "Each seed ran the same jobs, with the scheduler's cycles at other times. The intervals cover that "
+            "variation, but neither the error of the replay nor other days; --windows N compares on N parts of the log."
         )
     elif plan.has_instances:
         found.append("Each seed read its own files: the intervals are about instances like these.")
     elif is_scenario(plan.setting.workload):
-        found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
+        found.append("Each seed ran the same scenario: the intervals are about the randomness within it alone.")
     return found
 
 

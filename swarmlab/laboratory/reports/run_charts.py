@@ -63,7 +63,7 @@ PANELS = (
     Panel(title="Pending tasks", series=("waiting",), share=False),
     Panel(title="Fragmentation", series=("fragmentation",)),
     Panel(title="Imbalance of tasks", series=("imbalance_tasks",)),
-    Panel(title="Broken weighted affinity", series=("broken_affinity",)),
+    Panel(title="Soft affinity violations", series=("broken_affinity",)),
     Panel(title="Moves", series=("moves",), share=False),
     Panel(title="Mean regret so far", series=("regret",)),
 )

@@ -67,7 +67,9 @@ def read_size_columns(table: TextTable) -> list[dict[str, int]]:
 def make_elastic(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom) -> Trace:
     """Give jobs a least and a largest size, which include their own size."""
     if not trace.jobs:
-        raise api.InvalidSpec("elastic: the workload has no jobs, wanted: a log of jobs, or the step `jobs` before")
+        raise api.InvalidSpec(
+            "elastic: the workload has no jobs, wanted: a log of jobs, or the transform `jobs` before"
+        )
     jobs, rigid = list(trace.jobs), 0
     least, most = (np.round(settings[name].draw(rng, len(jobs))).clip(1, MOST_TASKS) for name in ("min", "max"))
     if least.min() > most.max() and settings["min"].name == settings["max"].name == "fixed":

@@ -51,7 +51,9 @@ def make_arrays(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom) 
 def _draw_groups(trace: Trace, step: str, size: RandomLaw, rng: PortableRandom) -> list[int]:
     """Return for each job the first one of its group."""
     if not (total := len(trace.jobs)):
-        raise api.InvalidSpec(f"{step}: the workload has no jobs, wanted: a log of jobs, or the step `jobs` before")
+        raise api.InvalidSpec(
+            f"{step}: the workload has no jobs, wanted: a log of jobs, or the transform `jobs` before"
+        )
     bounds = np.append(0, np.cumsum(np.round(size.draw(rng, total)).clip(1, total).astype(np.int64)))
     firsts: list[int] = bounds[np.searchsorted(bounds, np.arange(total), side="right") - 1].tolist()
     return firsts

@@ -200,7 +200,7 @@ def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
     if lost := len(trace.events) - len(own):
         notes.append(f"Events of machines left out, since the cluster has other machines: {lost:,}")
         if not own and not events and "failures" in list_steps(str(trace.about.get("text", ""))):
-            doubts = [*doubts, f"{notes[-1]}; leave out the step machines or --cluster"]
+            doubts = [*doubts, f"{notes[-1]}; omit the transform machines or --cluster"]
     if doubts:
         trace = replace(trace, about={**trace.about, "doubts": [*trace.about.get("doubts", ()), *doubts]})
     # Both may be the same source.
@@ -381,7 +381,7 @@ def _locate(text: str) -> tuple[str, Path, str]:
         has_arrivals = name == USAGE and not named and re.search(r"(^|&)\s*arrival\s*=", settings)
         return GENERAL if has_arrivals else name, path, settings
     if "/" in word or "." in word or (not sign and "/" in text):
-        raise api.NotFound(f"{text}: no such file or folder")
+        raise api.NotFound(f"{text}: no such file or directory")
     known = [*FORMATS, SWARM, *GENERATORS]
     raise api.InvalidSpec(
         f"{word!r} is no file, format or generator{suggest_names(word, known)}, wanted: one of {', '.join(known)}"
@@ -394,10 +394,12 @@ def _transform(trace: Trace, text: str, seed: int, place: int) -> Trace:
     word, _, rest = text.partition(":")
     if word not in STEPS:
         raise api.InvalidSpec(
-            f"unknown step {word!r}{suggest_names(word, list(STEPS))}, wanted: one of {', '.join(STEPS)}"
+            f"unknown transform {word!r}{suggest_names(word, list(STEPS))}, wanted: one of {', '.join(STEPS)}"
         )
     if word == "usage" and (file := path_of(rest.partition("?")[0])) and file.is_file():
-        raise api.InvalidSpec(f"the step usage generates values; for a file, write `+ {rest}` instead of `| {text}`")
+        raise api.InvalidSpec(
+            f"the transform usage generates values; for a file, write `+ {rest}` instead of `| {text}`"
+        )
     step = STEPS[word]
     return step.apply(trace, read_settings(rest, step.settings, word), _derive_rng(seed, place, word))
 

@@ -23,7 +23,7 @@ from swarmlab.laboratory.traces.trace import (
 from swarmlab.laboratory.traces.usage_curves import count_curves
 
 #: How a message names the step that gives up the start.
-REDEPLOY = "the step `| redeploy`"
+REDEPLOY = "the transform `| redeploy`"
 #: A swarm has its managers where the tasks run that need one, unless the machines have roles.
 ROLE = "node.role"
 

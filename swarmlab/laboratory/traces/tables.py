@@ -343,7 +343,7 @@ def read_table(
     if text.lstrip().startswith(("{", "[")):
         if share < 1:
             raise api.InvalidSpec(
-                f"{path}: thin={share:g} needs a table in CSV; for JSON, use the step | thin:{share:g}"
+                f"{path}: thin={share:g} needs a table in CSV; for JSON, use the transform | thin:{share:g}"
             )
         return _read_json(path, text, wanted, settings, left_out, rename)
     source: Iterable[str] = io.StringIO(text, newline="") if share == 1 else open_lines(path)

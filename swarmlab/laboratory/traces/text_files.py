@@ -53,7 +53,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
         InvalidSpec: The file is empty, truncated or no text.
     """
     if not path.is_file():
-        raise api.NotFound(f"{path}: {'a folder, wanted a file' if path.is_dir() else 'no such file'}")
+        raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else 'no such file'}")
     try:
         with open_content(path) as file:
             data = file.read(most)
@@ -151,7 +151,7 @@ def _only_file(path: Path, names: Sequence[str]) -> str:
     if len(found) != 1:
         shown = ", ".join(found[:5]) + (", ..." if len(found) > 5 else "")
         raise api.InvalidSpec(
-            f"{path}: an archive of {len(found)} files ({shown}), wanted: one file; unpack it and name the folder"
+            f"{path}: an archive of {len(found)} files ({shown}), wanted: one file; unpack it and name the directory"
         )
     return found[0]
 

@@ -317,7 +317,7 @@ MOST_LOST = 0.1
 ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
 ONLY_FOR_SITES = "not used, except on the nodes of a slurm.conf"
 #: Part of the notes that a short report shows first.
-NOT_MODELLED = "not modelled"
+NOT_MODELLED = "not modeled"
 #: Notes that most logs get. A short report leaves them out.
 SHIFTED_TIMES = "times count from the first one"
 LATE_ARRIVALS = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
@@ -419,7 +419,7 @@ def describe_late_start(trace: Trace, warmup: int = 0) -> str:
     if first - warmup < max(api.HOUR, trace.span - first):
         return ""
     start = format_duration(first // api.SECOND * api.SECOND)
-    return f"The first task arrives only after {start}. The step `| slice:{start}-` leaves out the empty time"
+    return f"The first task arrives only after {start}. The transform `| slice:{start}-` leaves out the empty time"
 
 
 def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:

@@ -172,7 +172,9 @@ def _draw_requests(lifetimes: NDArray[np.int64], law: RandomLaw, rng: PortableRa
 
 def _replace_requests(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     if not trace.jobs:
-        raise api.InvalidSpec("requests: the workload has no jobs, wanted: a log of jobs, or the step `jobs` before")
+        raise api.InvalidSpec(
+            "requests: the workload has no jobs, wanted: a log of jobs, or the transform `jobs` before"
+        )
     lifetimes = np.array([trace.lifetime[first:end].max() for first, end in zip(*job_bounds(trace), strict=True)])
     requests = _draw_requests(lifetimes, settings["factor"], rng)
     return replace(
@@ -300,7 +302,7 @@ def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     """Add failures of machines, or of groups with the same label value. Up and down times are exponential."""
     if not trace.machines:
         raise api.InvalidSpec(
-            "failures: the workload has no machines, wanted: an earlier step such as machines:100x16cpu/64GiB, "
+            "failures: the workload has no machines, wanted: an earlier transform such as machines:100x16cpu/64GiB, "
             "or --cluster"
         )
     label, until = settings["by"], settings["span"] or trace.span

@@ -32,7 +32,7 @@ IGNORED = (
     IgnoredSetting("arraymaxtasks|maxrunsubjobs", "any number of an array's jobs may run at once"),
     IgnoredSetting("reservation(id|name)?|idresv|resv(id|name)|advres", "no nodes are set aside"),
     IgnoredSetting("constraints?|features?|gpu(type|model|spec)|host", "a job may run on any kind of node"),
-    IgnoredSetting("licenses?|software", "no job waits for a licence"),
+    IgnoredSetting("licenses?|software", "no job waits for a license"),
     IgnoredSetting("exclusive", _SHARED),
     IgnoredSetting("place|naccesspolicy", _SHARED, cells="excl|single"),
     IgnoredSetting("deadline", "no job is dropped for being late"),

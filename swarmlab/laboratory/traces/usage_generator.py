@@ -71,4 +71,4 @@ def generate_usage(trace: Trace, settings: Mapping[str, Any], rng: PortableRando
     start = trace.start and replace(trace.start, others=())
     found = replace(trace, usage=usage, curve=np.arange(count, dtype=np.int32), start=start)
     found.about.pop(UNIT_ADVICE, None)
-    return with_note(found, "usage: the step replaces the usage that the workload had") if trace.usage else found
+    return with_note(found, "usage: the transform replaces the usage that the workload had") if trace.usage else found

@@ -51,7 +51,7 @@ class NameProber:
 
     def errors(self) -> dict[str, str]:
         """Return the networks whose probes are lost, as in `api.NodeNetwork.errors`."""
-        text = f"its firewall drops their queries to the name server, at port {api.RESOLVER_PORT}"
+        text = f"its firewall drops their queries to the DNS server, at port {api.RESOLVER_PORT}"
         return {api.NAMES_ERROR + key: text for key, lost in self._lost.items() if lost >= _FAILS}
 
     async def send_round(self, wanted: KernelState) -> None:

@@ -105,7 +105,7 @@ class Resolver:
             try:
                 self._listeners[network_id, gateway] = await self._open(network_id, gateway)
             except OSError as error:
-                errors[network_id] = f"the name server cannot listen on {gateway}:{api.RESOLVER_PORT}: {error.strerror}"
+                errors[network_id] = f"the DNS server cannot listen on {gateway}:{api.RESOLVER_PORT}: {error.strerror}"
         return errors
 
     async def _open(self, network_id: str, gateway: str) -> ExitStack:

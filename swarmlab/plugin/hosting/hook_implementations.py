@@ -121,7 +121,7 @@ def _check_hooks(plugin: Any, name: str) -> None:
         if not set(given) <= set(takes) and not is_plain(hook, given):
             strange = [one for one in given if one not in (*takes, *plain)] or given
             wanted = f"it may take {', '.join(takes)}, or fewer" if takes else "it takes none"
-            wanted = f"write def {hook}({', '.join(plain[:-1])}); over columns, {wanted}" if plain else wanted
+            wanted = f"write def {hook}({', '.join(plain[:-1])}); in the vectorized API, {wanted}" if plain else wanted
             if hook == "swarmlab_affinity" and {"cluster", "node"} & set(given):
                 wanted = "a term depends only on `service`; for other rules, write swarmlab_filter or swarmlab_score"
             raise PluginError(

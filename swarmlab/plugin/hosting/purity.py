@@ -210,7 +210,7 @@ def _count_arguments(steps: Sequence[dis.Instruction], loaded: int) -> int:
 def _check_member(name: str, is_called: bool, rules: _Rules) -> str:
     if name == "now" and is_called:
         return "reads the clock"  # The cluster's time is a value. The method of that value is the machine's clock.
-    return "" if name in rules.members and (is_called or name not in _NODE_METHODS) else f"reads the member {name}"
+    return "" if name in rules.members and (is_called or name not in _NODE_METHODS) else f"reads the attribute {name}"
 
 
 def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -> str:

@@ -466,8 +466,8 @@ def check_rebalance_strategy(rebalancing: Strategy, placing: Strategy) -> None:
         raise api.PluginError(
             rebalancing.name,
             "",
-            f"its aim is to {rebalancing.aim} tasks, and {placing.name}, which places them, aims to {placing.aim} "
-            "them: each would undo what the other does",
+            f"its objective is to {rebalancing.aim} tasks, and {placing.name}, which places them, aims to "
+            f"{placing.aim} them: each would undo what the other does",
         )
 
 

@@ -162,7 +162,9 @@ def _to_plain_move(move: Move) -> Move:
             move = replace(move, **{name: value.id})
     for name, wanted in (("task", "task.id"), ("to", "nodes.ids[index]"), ("reason", "'its node is full'")):
         if not isinstance(value := getattr(move, name), str):
-            raise InvalidResult(f"has a move whose `{name}` is {describe_type(value)}, wanted a text such as {wanted}")
+            raise InvalidResult(
+                f"has a move whose `{name}` is {describe_type(value)}, wanted a string such as {wanted}"
+            )
         move = replace(move, **{name: str(value)})
     return move
 

@@ -115,7 +115,7 @@ def validate_strategy_class(offer: Any, origin: str) -> type[Strategy]:
     check_api(offer.api, origin, f"the strategy {offer.__name__}", at=offer)
     if offer.aim not in AIMS and not (isinstance(offer.aim, str) and offer.aim.endswith((":lower", ":higher"))):
         wanted = f"one of {', '.join(map(repr, AIMS))}, or a metric with its direction, such as 'packing:higher'"
-        raise error(f"has the aim {offer.aim!r}", f", wanted {wanted}")
+        raise error(f"declares aim = {offer.aim!r}", f", wanted {wanted}")
     if not _is_amount(offer.deadline_seconds, _NUMBER):
         raise error(f"has deadline_seconds = {offer.deadline_seconds!r}", ", wanted seconds, or 0 for the default")
     for name, arguments in _METHODS.items():

@@ -210,7 +210,7 @@ def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
                 troubles.append(("overlap", text, remedy))
         if has_tunnels and not api.is_tunnel_address(node.status.addr):
             text = f"no tunnel can lead to {name} at {node.status.addr or 'an unknown address'}"
-            troubles.append(("failed", text, "restart its node process with --advertise-addr and an IPv4 address"))
+            troubles.append(("failed", text, "restart its daemon with --advertise-addr and an IPv4 address"))
         if error := _setup_error(node, network):
             remedy = "remove the cause; the node tries again every few seconds"
             troubles.append(("failed", f"{name} cannot set up its part: {error}", remedy))

@@ -247,7 +247,7 @@ def _write_spare_notes(results: Sequence[api.RebalanceNode], view: SchedulerView
     if names := to_names(each for each in sorted(guests) if not view.group_of(each).reservation.memory_bytes):
         yield f"only reservations count, and these reserve no memory: {names}"
     if names := to_names(task.service_id for task in snapshot.tasks() if waits_for_any_node(task)):
-        yield f"no room is kept for the tasks that wait: {names}"
+        yield f"no capacity is reserved for the pending tasks: {names}"
 
 
 def _find_duty(node: api.Node) -> str:

@@ -235,7 +235,7 @@ class ManualPlans(Struct, eq=False):
                 (one.name, one.hook) == (breaker.plugin, breaker.hook) for one in proposers
             ):
                 kind = "strategy" if breaker.hook == "rebalance" else "plugin"
-                raise api.Precondition(f"{kind} {breaker.plugin} is not called for now, after faults: {breaker.error}")
+                raise api.Precondition(f"{kind} {breaker.plugin} is suspended after errors: {breaker.error}")
         return plan
 
     def _find_proposers(self, name: str) -> Sequence[MoveProposer]:
@@ -260,7 +260,9 @@ def _scope(view: Snapshot, order: api.RebalanceOrder) -> PlanScope:
     empty = tuple(sorted(set(order.empty)))
     has_other_aim = services or nodes or order.repair or order.room_for or order.strategy not in ("", api.EMPTY_NODES)
     if bool(empty) + order.spare + bool(has_other_aim) > 1:
-        raise api.InvalidSpec("an order with empty or spare has a further aim, wanted: only allow and shared beside it")
+        raise api.InvalidSpec(
+            "an order with empty or spare has a further objective, wanted: only allow and shared beside it"
+        )
     return PlanScope(services, nodes, order.repair, order.room_for, order.allow, order.shared, empty, order.spare)
 
 

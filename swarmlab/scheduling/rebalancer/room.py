@@ -76,7 +76,7 @@ def plan_room(
         if not waiting.gang and len(plan.moves) + len(plan.refused) > left:
             counts = {each: (count + 1) // 2 for each, count in counts.items()}
     if plan.refused or (waiting.gang and plan.after):
-        gang_waits = f"all tasks of gang {waiting.gang} need room, or none moves"
+        gang_waits = f"all tasks of gang {waiting.gang} must fit, or none moves"
         why = next((move.why for move in plan.refused), gang_waits)
         kept = plan.kept or tuple(UnmovedService(each, str(why)) for each in counts)
         return plan._replace(moves=(), notes=(), kept=kept, bound=0, after=plan.before)

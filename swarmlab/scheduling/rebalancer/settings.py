@@ -150,7 +150,9 @@ def _check_allowances(text: str) -> None:
 def _check_shared(text: str) -> None:
     for word in split_list(text):
         if not _SHARED.fullmatch(word):
-            raise api.InvalidSpec(f"{word!r}, wanted: the absolute path of a folder below /, or the name of a volume")
+            raise api.InvalidSpec(
+                f"{word!r}, wanted: the absolute path of a directory below /, or the name of a volume"
+            )
 
 
 def _flag(text: str) -> bool:

@@ -176,7 +176,7 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
         if (task := view.task(move.task)) and (owner := view.service(move.service))
     ]
     if stopped := [(task, owner) for move, task, owner in moved if takes_service_down(move, view)]:
-        risks.insert(0, "each service with one replica stops briefly when it moves")
+        risks.insert(0, "each service with one replica has brief downtime when it moves")
         if form != "flags" and any(
             not find_shared_writes(task.spec) and ORDER not in owner.spec.annotations.labels for task, owner in stopped
         ):

@@ -128,7 +128,7 @@ class StandstillNotes:
                     reasons[move] = (
                         (self._find_reason(move, fits) or otherwise)
                         if fits.any()
-                        else ("no other node has room for its usage",)
+                        else ("no other node has capacity for its usage",)
                     )
             state = f"stays overloaded, at {100 * shares[resource, at]:.0f} % of its {('CPU', 'memory')[resource]}"
             why = self._join(reasons) or ("no task that could move causes that",)
@@ -140,7 +140,7 @@ class StandstillNotes:
         for group in map(view.group_of, sorted(waiting)[:MOST_WAITING]):
             if move := self._find_freeing_move(group):
                 other = view.services[move.service].name
-                note = f"{group.service_name} waits, although a move of {other} would make room; "
+                note = f"{group.service_name} is pending, although a move of {other} would make room; "
                 obstacle = (", but ", *to_note_parts(why)) if (why := self._checks.check_departure(move)) else ()
                 yield api.RebalanceNote.of("make-room", "", note, *_MAKE_ROOM, *obstacle)
 
@@ -212,7 +212,7 @@ class StandstillNotes:
             return str(broken)
         if refusals or find_broken_rule(self._view, move):
             return "a term ties it to other tasks, and moving them together is not possible or gains nothing"
-        return "its term with 'else' prefers another node that has room"
+        return "its term with 'else' prefers another node with free capacity"
 
     def _describe(self, refusal: Refusals) -> str:
         return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"

@@ -294,7 +294,7 @@ def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
     if lacking[0] == OVERLAY:
         return "is no stock Docker Engine, and a network of the task belongs to those (docker swarm join)"
     if lacking[0] == api.ENCRYPTED_OVERLAY:
-        return "has no WireGuard for an encrypted network (apt install wireguard-tools, then restart the node process)"
+        return "has no WireGuard for an encrypted network (apt install wireguard-tools, then restart the daemon)"
     if lacking[0] != api.OWN_OVERLAY:
         return "is on another machine than a network of the task, which is within one ('swarmlab doctor' says why)"
     if lacks := api.node_network(node).lacks:

@@ -99,7 +99,7 @@ def _until_retry(parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: C
 
 
 def _describe_room(room: int, tasks: int) -> str:
-    return f"room for {room} of {tasks} tasks"
+    return f"capacity for {room} of {tasks} tasks"
 
 
 def _find_unfitting(

@@ -69,7 +69,7 @@ def _find_neighbours(base: BaseColumns, service: api.ServiceId) -> list[tuple[ap
                 neighbours[selected].append((owner, rules))
         return neighbours
 
-    return base.cached(("neighbours of pods", base.view.version), compute).get(service, [])
+    return base.cached(("neighbors of pods", base.view.version), compute).get(service, [])
 
 
 def _take(placed: Sequence[tuple[api.Task, int]], codes: Ints, surplus: Ints) -> list[api.Task]:

@@ -129,7 +129,7 @@ class PageRoutes:
         name = request.url.host or ""
         if not is_own_name(name, self._host):
             raise web.HTTPForbidden(
-                text=f"the page is not served as {name!r}; use the address or {socket.gethostname()}\n"
+                text=f"the web UI is not served as {name!r}; use the address or {socket.gethostname()}\n"
             )
         own = request.transport.get_extra_info("sockname")[0] if request.transport is not None else ""
         if own != self._host and not is_loopback(own) and is_loopback(self._host):

@@ -167,7 +167,7 @@ def _looks_like_stack(document: object) -> bool:
 def _suggest_edit(error: str) -> str:
     """Return a hint for a label without quotes, or with the known keys that are like an unknown one; else ""."""
     if re.search("Expected `str.*got `(int|float|bool)`.*label", error):
-        return '; the value of a label is a text, so put it in quotes, as in {weight: "1"}'
+        return '; the value of a label is a string, so put it in quotes, as in {weight: "1"}'
     unknown = re.search("unknown field `(.+?)`", error)
     known = sorted({key for cls in ScenarioObject.__subclasses__() for key in cls.__struct_encode_fields__})
     return api.did_you_mean(get_close_matches(unknown[1], known, cutoff=0.7)) if unknown else ""

@@ -62,7 +62,7 @@ class HostNode:
         """Wait until the process answers. Raises `StateError` if it ends instead."""
         wait_until(lambda: not self.runs or self.cli("swarm", "status"), f"{self.name} answers")
         if not self.runs:
-            raise api.StateError(f"the node process of {self.name} has ended: {self.tail()}")
+            raise api.StateError(f"the daemon of {self.name} has ended: {self.tail()}")
 
     def stop(self, number: int = signal.SIGTERM) -> None:
         """Send a signal to the process, and to nothing else of its host. Raises `StateError` if it does not end."""

@@ -131,7 +131,7 @@ def _measure_new_tasks(
 
 def _time_first_task(cluster: NodeCluster[EngineHosts], clients: Mapping[str, TaskContainer], service: str) -> float:
     """Scale a service to one task. Return the time from its state `running` until the last node has an answer."""
-    address = wait_until(partial(find_virtual_address, cluster, service), f"{service} has a virtual address")
+    address = wait_until(partial(find_virtual_address, cluster, service), f"{service} has a virtual IP")
     with ExitStack() as stack:
         loads = [
             stack.enter_context(send_load(cluster, task, [f"{address}:80"], _PROBE_RATE)) for task in clients.values()

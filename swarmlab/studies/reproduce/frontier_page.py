@@ -48,7 +48,7 @@ def draw_unused_room(unused: Mapping[str, Sequence[Sequence[UnusedRoom]]]) -> st
         parts += [_box(x, y, 14, 14, cause), _text(x + 20, y + 12, explanation)]
     parts += _draw_bars(means, LEGEND)
     top = LEGEND + BAR * len(means) + 28
-    parts.append(_text(8, top, "Where they are: each GPU with free room, as high as that room", "rule"))
+    parts.append(_text(8, top, "Where they are: one bar for the free capacity of each GPU", "rule"))
     parts += _draw_gpus(means, top)
     height = top + PANEL * len(means) + 48
     return (

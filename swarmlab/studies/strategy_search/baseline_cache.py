@@ -31,7 +31,7 @@ def private_folder(name: str = "") -> Path:
         if folder.stat().st_mode & 0o077:
             folder.chmod(0o700)
     except OSError as error:
-        raise api.StateError(f"{folder}: {error.strerror}, wanted: a folder that only you can open") from error
+        raise api.StateError(f"{folder}: {error.strerror}, wanted: a directory that only you can open") from error
     return folder
 
 

@@ -48,9 +48,9 @@ CONTRACT, FEW, ALL = 1, 2, 3
 _CHECKS = {
     "contract": "",
     "all-placed": "It leaves tasks pending that fit on a node",
-    "deterministic": "Two equal runs differ, so its score is partly chance; use view.rng and no clock",
+    "deterministic": "Two equal runs differ, so its score is partly random; use view.rng and no clock",
 }
-_JOB_CHECKS = {"jobs-contract": "", "jobs-end": "", "jobs-deterministic": "Its score is partly chance"}
+_JOB_CHECKS = {"jobs-contract": "", "jobs-end": "", "jobs-deterministic": "Its score is partly random"}
 #: "refused": the candidate breaks its contract or raised an exception.
 Status = Literal["ok", "refused", "too-slow", "too-large"]
 
@@ -244,7 +244,7 @@ def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore,
     if undone:
         effect = next(effect for name, effect in effects.items() if name in undone)
         score = replace(score, combined=EQUAL * (1.0 - effect.difference), interval=None)
-        return score, [f"It leaves more work undone, so its gains do not count: {describe_change(effect)}."]
+        return score, [f"It leaves more work unfinished, so its gains do not count: {describe_change(effect)}."]
     judged = [part.metric for part in score.parts]
     for measure in parse_measures(name for name in hidden_prices(judged, metrics) if name not in judged):
         price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined

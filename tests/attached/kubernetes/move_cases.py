@@ -131,7 +131,7 @@ DISTURBANCES: dict[str, tuple[Callable[[KubernetesModel], object], str | None, l
     "new pod restarts": (on_pod(replacement, RESTARTED), "has restarted a container", ["n3"]),
     "quota": (lambda model: setattr(model, "quota", 3), "cannot create a pod: exceeded quota", [""]),
     "no controllers": (lambda model: model.stopped.add("controllers"), "does kube-controller-manager run?", [""]),
-    "no scheduler": (lambda model: model.stopped.add("scheduler"), "does kube-scheduler run", [""]),
+    "no scheduler": (lambda model: model.stopped.add("scheduler"), "is kube-scheduler running", [""]),
     "old pod deleted": (on_pod(released, None), None, []),
     "old pod unready": (on_pod(released, UNREADY), None, []),
     "old pod relabelled": (relabel, "its label pod-template-hash again", []),

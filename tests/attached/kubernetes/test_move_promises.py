@@ -262,7 +262,7 @@ def test_nothing_moves_while_a_kind_cannot_be_read(kind: str) -> None:
     harness = uneven()
     harness.start().break_watch(kind, "forbidden")
     plural = PATHS[kind].rpartition("/")[2]
-    assert why_staying(harness) == f"nothing moves without the rights to list and watch {plural}: forbidden"
+    assert why_staying(harness) == f"nothing moves without the RBAC permissions to list and watch {plural}: forbidden"
     harness.process.relist(kind)
     assert harness.plan().moves
 

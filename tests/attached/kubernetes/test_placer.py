@@ -397,9 +397,9 @@ def test_a_gang_waits_until_it_is_whole_and_has_room(way, kind, queue):
     cluster.create(*pods("train", 1, kind, first=3, cpu=4, labels=gang(3), **way))
     cluster.settle(70)
     assert cluster.per_node() == {"": 3}
-    assert "room for 2 of 3 tasks" in cluster.task("train-1").status.err
+    assert "capacity for 2 of 3 tasks" in cluster.task("train-1").status.err
     if way is GATED:
-        assert "room for 2 of 3 tasks" in cluster.pods["train-1"]["metadata"]["annotations"][HELD]
+        assert "capacity for 2 of 3 tasks" in cluster.pods["train-1"]["metadata"]["annotations"][HELD]
     cluster.create(node("n3"))
     cluster.settle()
     assert cluster.per_node() == {"n1": 1, "n2": 1, "n3": 1}

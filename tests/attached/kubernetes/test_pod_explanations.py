@@ -69,7 +69,7 @@ def test_a_pod_that_waits_for_something_that_is_not_modelled_has_the_reason_of_i
     waiting = pod("db", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])
     waiting["status"] = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "no such claim"}]}
     summary = explain(PlacerHarness(node("n1"), waiting), "db")[1]
-    assert summary.endswith("now; not modelled: persistent volumes; its scheduler reports: no such claim")
+    assert summary.endswith("now; not modeled: persistent volumes; its scheduler reports: no such claim")
 
 
 def test_nothing_is_predicted():

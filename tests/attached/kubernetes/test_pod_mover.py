@@ -340,7 +340,7 @@ def test_the_right_that_an_admission_plugin_demands_is_named() -> None:
     harness.model.denied[""] = 403
     harness.model.denial_text = ": cannot set an ownerRef on a resource you can't delete"
     harness.run(LONG)
-    assert "demands the right to delete pods" in result(harness)[1]
+    assert "requires permission to delete pods" in result(harness)[1]
 
 
 @pytest.mark.parametrize(

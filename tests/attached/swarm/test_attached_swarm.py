@@ -233,7 +233,7 @@ async def test_a_strategy_that_keeps_failing_has_no_empty_plan(swarm: SwarmWithW
             with pytest.raises(api.SwarmlabError, match="ZeroDivisionError") as error:
                 await client.rebalance_plan(api.RebalanceOrder())
             errors.append(str(error.value))
-    assert errors[-1].startswith("strategy broken is not called for now, after faults: ")
+    assert errors[-1].startswith("strategy broken is suspended after errors: ")
 
 
 async def test_strategies_decide_about_the_tasks_that_others_place(swarm: SwarmWithWorkers) -> None:

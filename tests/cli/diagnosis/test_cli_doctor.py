@@ -113,11 +113,11 @@ def test_node_start_is_the_remedy_for_a_node_that_node_stop_killed(ground: CliHa
     ground.served.lab.running["w2"] = False
     (found,) = json.loads(ground.cli("doctor", "-q", "-o", "json").out)
     assert "'swarmlab node start w2'" in found["remedy"]
-    assert "check that the node process runs" not in found["remedy"]
+    assert "check that the daemon runs" not in found["remedy"]
     ground.put(a_node("w9", NodeState.DOWN))
     (found,) = json.loads(ground.cli("doctor", "-q", "-o", "json").out)
     assert "'swarmlab node start w2'" in found["remedy"]
-    assert "check that the node process runs" in found["remedy"]
+    assert "check that the daemon runs" in found["remedy"]
 
 
 def test_a_late_report_of_an_end_is_no_wrong_clock() -> None:

@@ -34,7 +34,7 @@ def problems(status: api.KubernetesStatus, **facts: object) -> list[tuple[str, L
         replace(ACTING, **GATED, released=("a/w0",), hints=100, followed_hints=90),
         replace(ACTING, hints=3, followed_hints=2),
         replace(READING, **GATED, released=("a/w0",), lease_holder="other"),
-        replace(READING, lease_error="lacks the right to get leases"),
+        replace(READING, lease_error="lacks the RBAC permission to get leases"),
     ],
 )
 def test_all_is_well(status: api.KubernetesStatus) -> None:

@@ -78,9 +78,9 @@ def test_moves_that_balance_the_cluster_are_worth_their_price(capsys: pytest.Cap
     assert main([*words, "--candidate", "rebalance"]) == Exit.OK
     out = capsys.readouterr().out
     assert out.startswith("rebalance is better than spread: CPU imbalance is ")
-    assert ", at the price of 2 moves instead of 0." in out
+    assert ", at the cost of 2 moves instead of 0." in out
     assert main([*words, "--baseline", "rebalance", "--candidate", "spread", "-o", "wide"]) == Exit.ERROR
-    assert "the intervals are about the chance within it alone" in capsys.readouterr().out
+    assert "the intervals are about the randomness within it alone" in capsys.readouterr().out
 
 
 def _days(folder: Path) -> Path:
@@ -115,14 +115,14 @@ def test_one_trace_gives_no_verdict_on_luck(tmp_path: Path, capsys: pytest.Captu
         words += [f"--{arm}-queue", str(tmp_path / f"{arm}.py")]
     assert main([*words, "--metric", "wait_max"]) == Exit.INCONCLUSIVE
     out = capsys.readouterr().out
-    assert "candidate uses chance (random in candidate.py)" in out.splitlines()[0]
+    assert "candidate is randomized (random in candidate.py)" in out.splitlines()[0]
     assert not re.search(r"(better|worse)$", out, re.MULTILINE)
 
 
 def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["ab", "--candidate", "rebalance", "--seeds", "1", "--jobs", "1", "--gate", "restarts <= +1"]
     main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
-    assert re.search(r"at the price of 2 moves instead of 0.*\nmove count +0 +2 ", capsys.readouterr().out, re.DOTALL)
+    assert re.search(r"at the cost of 2 moves instead of 0.*\nmove count +0 +2 ", capsys.readouterr().out, re.DOTALL)
     main([*words, *WORKLOAD])
     assert "rebalance moved no task. It may have proposed none." in capsys.readouterr().out
 
@@ -191,7 +191,11 @@ def test_a_file_as_it_was_at_a_commit(
         ([], Exit.USAGE, "nothing to compare; add --candidate NAME or FILE:CLASS"),
         (["--candidate", "bimpack"], Exit.NOT_FOUND, "did you mean binpack"),
         (["--candidate", "binpack", "--cluster", "3x1cpu/1GiB"], Exit.USAGE, "--cluster needs --workload"),
-        (["--candidate", "binpack", "--gate", "moves < 3"], Exit.INVALID, "gate 'moves < 3', wanted: METRIC <= +5%"),
+        (
+            ["--candidate", "binpack", "--gate", "moves < 3"],
+            Exit.INVALID,
+            "threshold 'moves < 3', wanted: METRIC <= +5%",
+        ),
         (["--candidate", "binpack", "--metric", "tasks"], Exit.INVALID, "wanted: tasks:lower or tasks:higher"),
         (["--candidate", "binpack", "--metric", "mooves"], Exit.INVALID, "no metric 'mooves'; did you mean moves?"),
         (["--candidate", "binpack", "--metric", "decision_p50"], Exit.INVALID, "'swarmlab bench scheduler "),

@@ -38,7 +38,7 @@ def test_a_changed_example_stays():
     Path("mine/web.yml").write_text("mine")
     result = run_command(["demo", "examples", "mine"])
     assert (result.code, Path("mine/web.yml").read_text()) == (0, "mine")
-    assert result.err == "Note: mine/web.yml differs from the example of this version, and stays\n"
+    assert result.err == "Note: mine/web.yml differs from the example of this version, and was not overwritten\n"
     assert Path("mine/rollout.yml").exists()
 
 
@@ -46,7 +46,7 @@ def test_a_file_is_no_folder_for_the_examples():
     Path("examples").write_text("mine")
     result = run_command(["demo", "examples"])
     assert (result.code, Path("examples").read_text()) == (9, "mine")
-    assert "examples: File exists, wanted: a folder" in result.err
+    assert "examples: File exists, wanted: a directory" in result.err
 
 
 @pytest.mark.parametrize(

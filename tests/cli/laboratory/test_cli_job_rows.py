@@ -49,7 +49,7 @@ def test_ab_writes_the_jobs_of_each_arm_and_seed():
 def test_results_do_not_replace_a_table_of_the_user(command, name):
     Path(name).write_text(log := "job,arrival,lifetime,cpus\n1,0,100,1\n")
     result = run_command([*command, "--cluster", CLUSTER, "--workload", name, "--output", "."])
-    assert f"{name} is no result of such a run" in result.err
+    assert f"{name} is not a result of such a run" in result.err
     assert Path(name).read_text() == log
 
 

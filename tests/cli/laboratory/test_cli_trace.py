@@ -85,4 +85,4 @@ def test_formats_and_generators_are_listed(capsys: pytest.CaptureFixture[str]) -
     assert main(["trace", "import", "poisson"]) == Exit.USAGE
     assert main(["trace", "generate", "azure:x", "y"]) == Exit.INVALID
     assert main(["trace", "info", "none.csv"]) == Exit.NOT_FOUND
-    assert capsys.readouterr().err.splitlines()[-1] == "Error: none.csv: no such file or folder"
+    assert capsys.readouterr().err.splitlines()[-1] == "Error: none.csv: no such file or directory"

@@ -274,7 +274,7 @@ def test_plain_output_has_hints(terminal: Terminal) -> None:
 def test_a_second_cluster_at_the_same_socket_is_refused(terminal: Terminal) -> None:
     answer = terminal.run("--socket", str(terminal.socket), "--executor", "sim", "--plain")
     assert answer.code == Exit.STATE
-    assert "another server answers there; stop it, or choose another folder with --socket PATH" in answer.err
+    assert "another server answers there; stop it, or choose another directory with --socket PATH" in answer.err
 
 
 def test_a_state_directory_is_kept_and_used_by_one_cluster_alone(

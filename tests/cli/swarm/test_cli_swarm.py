@@ -57,7 +57,7 @@ def test_a_token_on_the_command_line_is_taken_as_it_is(received: list[str]) -> N
 def test_flags_for_the_start_of_a_process_that_runs_are_refused(ground: CliHarness, words: tuple[str, ...]) -> None:
     found = ground.cli("swarm", *words, "--hostname", "n1", "--executor", "sim", "--plugin", "a", "--plugin", "b")
     assert found.code == Exit.REFUSED
-    assert found.err.startswith("Error: --executor, --hostname, --plugin: the node process at ")
+    assert found.err.startswith("Error: --executor, --hostname, --plugin: the daemon at ")
     assert "runs already" not in ground.cli("swarm", *words, "--listen-addr", "127.0.0.1:0").err
 
 
@@ -85,7 +85,7 @@ def test_a_request_that_fails_stops_the_process_that_it_started(tmp_path: Path) 
     for _ in range(2):
         found = run_command(["swarm", "join", *state, "--executor", "sim", "--token", "wrong", "127.0.0.1:1"])
         assert found.code == Exit.INVALID
-        assert "\nStopped the node process again, since it is in no swarm.\nError: join token" in found.err
+        assert "\nStopped the daemon again, since it is in no swarm.\nError: join token" in found.err
     assert run_command(["swarm", "status", *state]).code == Exit.UNREACHABLE
 
 

@@ -325,9 +325,7 @@ def test_a_note_says_if_the_order_of_stops_decides_the_node(replicas: int, notes
     harness.create(late, *tasks_of(late, 1))
     found = forecast_of(harness, WhatIf(replicas={"web": replicas}))
     assert [shift.tasks for shift in found.shifts if shift.service_name == "late"] == [1]
-    assert (
-        found.notes == ("late: a waiting task takes the room that is free first, which may be on another node",) * notes
-    )
+    assert found.notes == ("late: a pending task takes the first free capacity, which may be on another node",) * notes
 
 
 def test_a_new_node_carries_overlays_without_the_troubles_of_its_model() -> None:

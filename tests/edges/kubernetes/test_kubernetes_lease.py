@@ -103,7 +103,9 @@ async def test_the_rights_of_the_manifest_suffice_and_missing_ones_are_named(kub
     ]
     a, b = LeaderLease(reader, "kube-system", identity="a"), LeaderLease(writer, "kube-system", identity="b")
     assert not await a.try_acquire()
-    assert "lacks the right to update leases.coordination.k8s.io swarmlab in namespace kube-system" in str(a.error)
+    assert "lacks the RBAC permission to update leases.coordination.k8s.io swarmlab in namespace kube-system" in str(
+        a.error
+    )
     assert (await b.try_acquire(), await a.read_holder()) == (True, "b")
     elsewhere = LeaderLease(await connect(), "typo", identity="c")
     assert not await elsewhere.try_acquire()

@@ -62,11 +62,13 @@ async def test_a_watch_outlasts_a_restart_and_lists_again_when_it_has_expired(ku
 async def test_a_missing_right_is_named_and_works_once_it_is_granted(kubernetes, connect):
     kubeconfig = kubernetes.user("list nodes")
     client = await connect(kubeconfig)
-    with pytest.raises(KubernetesError, match=rf"^{kubeconfig.stem} lacks the right to create pods/binding a in "):
+    with pytest.raises(
+        KubernetesError, match=rf"^{kubeconfig.stem} lacks the RBAC permission to create pods/binding a in "
+    ):
         await client.request("POST", "/api/v1/namespaces/default/pods/a/binding", b"{}")
     async with aclosing(client.follow(NODES)) as items:
         await anext(items)
-        assert "lacks the right to watch nodes (403); grant it" in str((await anext(items)).error)
+        assert "lacks the RBAC permission to watch nodes (403); grant it" in str((await anext(items)).error)
         kubernetes.grant(kubeconfig.stem, "list,watch nodes")
         await anext(items)
         kubernetes.create(node("a"))
@@ -93,7 +95,7 @@ async def test_impersonation(kubernetes, connect):
     found = await whoami(await connect(kubernetes.write_kubeconfig("boss", admin | wanted)))
     assert (found["username"], found["groups"][:2], found["extra"]) == ("jane", ["blue", "red"], {"a.io/b": ["c"]})
     client = await connect(kubernetes.write_kubeconfig("clerk", kubernetes.write_certificate("clerk") | wanted))
-    with pytest.raises(KubernetesError, match="clerk lacks the right to impersonate"):
+    with pytest.raises(KubernetesError, match="clerk lacks the RBAC permission to impersonate"):
         await whoami(client)
 
 

@@ -459,7 +459,7 @@ def test_keys_without_meaning_in_a_swarm_are_warned_of_and_unset_variables_too()
             'stack.yml:4: services.web.imagee: unknown key; did you mean "image"?',
         ),
         ("services:\n  web:\n    image: i\n    image: j\n", "stack.yml:4: services.web.image: given twice"),
-        ("services:\n  web:\n    image: {a: b}\n", "stack.yml:3: services.web.image: a mapping, wanted: a text"),
+        ("services:\n  web:\n    image: {a: b}\n", "stack.yml:3: services.web.image: a mapping, wanted: a string"),
         (
             "services:\n  web:\n    image: ${X:?set X}\n",
             "stack.yml:3: services.web.image: required variable X is missing",
@@ -487,7 +487,7 @@ def test_bad_files(text: str, message: str) -> None:
     [
         ("deploy: {replicas: -1}", "5: services.web.deploy.replicas: '-1', wanted: a whole number >= 0"),
         ("deploy:\n  replicas: many", "6: services.web.deploy.replicas: 'many', wanted: a whole number >= 0"),
-        ("deploy:\n  replicas: [3]", "6: services.web.deploy.replicas: a list, wanted: a text"),
+        ("deploy:\n  replicas: [3]", "6: services.web.deploy.replicas: a list, wanted: a string"),
         ("deploy: {mode: globl}", "5: services.web.deploy.mode: 'globl', wanted: replicated, global, replicated-job"),
         ("deploy: {mode: global, replicas: 2}", "5: services.web.deploy: replicas cannot be combined with mode global"),
         ("deploy:\n  replica: 2", '6: services.web.deploy.replica: unknown key; did you mean "replicas"'),

@@ -105,6 +105,7 @@ def test_gates_alone_determine_the_verdict(gate: str, verdict: str, overall: str
     """The candidate has about 110 moves instead of 100, which would be worse without a gate."""
     found = _compare(BASE, [value + 10 for value in BASE], gates=(parse_gate(gate),))
     assert (found.gates[0].verdict, found.verdict) == (verdict, overall)
+    assert (found.reason == "passed the threshold") == (verdict == "kept")
 
 
 @pytest.mark.parametrize("metric", ["packing", "nodes_used"])
@@ -287,8 +288,8 @@ def test_an_end_near_zero_is_not_rounded_to_it() -> None:
 @pytest.mark.parametrize(
     ("more", "verdict", "words"),
     [
-        ([0.02] * 8, "worse", "leaves more work undone"),
-        ([0.2, -0.1] * 4, "inconclusive", "may leave more work undone"),
+        ([0.02] * 8, "worse", "leaves more work unfinished"),
+        ([0.2, -0.1] * 4, "inconclusive", "may leave more work unfinished"),
         ([-0.02] * 8, "better", "is better"),
     ],
 )

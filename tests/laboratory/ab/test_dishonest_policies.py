@@ -83,7 +83,7 @@ CONGESTED = [
     *("--cluster", "1x16cpu/256GiB", "--baseline-queue", "fcfs", "--horizon", "30m", "--workload"),
     "poisson:rate=2000/h,tasks=60,lifetime=10m,cpu=choice:2:2:8 | jobs:request=2",
 ]
-UNDONE = "work undone"
+UNDONE = "work unfinished"
 HOURLY = "turn.every(HOUR)"
 #: {policy: ((its file, flags that end before the file's name), what the first sentence must say)}
 POLICIES = {

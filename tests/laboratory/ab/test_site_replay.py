@@ -175,7 +175,7 @@ def test_the_answer_about_a_site_judges_the_wait_on_one_screen(tmp_path):
         compare(tmp_path, *flags, *more, cluster=write_site(tmp_path / "old.conf")).out for more in ((), ("-o", "wide"))
     )
     assert "verdict: better (better: wait_seconds_mean" in short
-    assert "not modelled" in short
+    assert "not modeled" in short
     assert len(short.splitlines()) <= 25
     assert ("packing" in short, "packing" in wide) == (False, True)
 

@@ -157,7 +157,7 @@ def test_a_small_gain_in_balance_counts_only_for_moves_or_by_name(moves, rules, 
 def test_a_gain_is_named_while_harm_is_undecided():
     found = compare({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 2.0)
     assert verdict_sentence(found, "old").endswith(
-        "is 21.8 % instead of 43.5 %, at the price of 2 moves instead of 0. More seeds are needed for "
+        "is 21.8 % instead of 43.5 %, at the cost of 2 moves instead of 0. More seeds are needed for "
         "pending_seconds_p99."
     )
 
@@ -225,11 +225,11 @@ def test_beside_a_named_metric_or_a_gate_only_undone_work_counts():
 def test_the_first_sentence_names_the_gain_beside_the_price():
     gain = "CPU imbalance is"
     assert verdict_sentence(compare({"imbalance_cpu": "down"}, 1.0), "old") == (
-        f"new is better than old: {gain} 21.8 % instead of 43.5 %, at the price of 1 move instead of 0."
+        f"new is better than old: {gain} 21.8 % instead of 43.5 %, at the cost of 1 move instead of 0."
     )
     assert verdict_sentence(compare({"imbalance_cpu": "perhaps down"}, 4.1), "old") == (
         f"It is unclear whether new is better or worse than old: {gain} 32.9 % instead of 43.5 %, which is not "
-        "statistically significant, at the price of 4.1 moves instead of 0. More seeds are needed."
+        "statistically significant, at the cost of 4.1 moves instead of 0. More seeds are needed."
     )
 
 
@@ -245,14 +245,14 @@ def test_an_assumed_aim_is_named_with_the_flag_for_a_great_gain():
 
 @pytest.mark.parametrize("aim", ["packs", "packing", "pakking:higher", "run_seconds:lower"])
 def test_an_aim_of_a_plugin_that_no_run_shows_is_refused(aim):
-    with pytest.raises(InvalidSpec, match=f"mine has the aim {aim!r}, wanted: "):
+    with pytest.raises(InvalidSpec, match=f"mine declares aim = {aim!r}, wanted: "):
         require_known_aims({"other": "pack", "mine": aim}, ["packing", "run_seconds"])
 
 
 def test_a_strategy_for_other_machines_is_judged_by_the_aim_of_the_baseline():
     found = compare(PACKED, candidate=ArmAims(strategies={"fgd": "fragmentation_gpu:lower"}))
     assert found.aim.source == "assumed"
-    assert "fgd aims at fragmentation_gpu, which these runs lack" in describe_aim(found)
+    assert "fgd has the objective fragmentation_gpu, which these runs lack" in describe_aim(found)
 
 
 @pytest.mark.parametrize(("first_gain", "seeds", "verdict"), [(1, 10, "better"), (11, 30, "better"), (31, 30, "worse")])

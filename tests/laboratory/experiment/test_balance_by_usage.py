@@ -88,7 +88,7 @@ def test_tied_tasks_leave_an_overloaded_node(run):
     [
         ("", "on", 3, "the label swarmlab.rebalance.allow=one-replica lets it move"),
         (SINGLE, "off", 3, "--set usage=on"),
-        (SINGLE, "on", 5, "no other node has room for its usage"),
+        (SINGLE, "on", 5, "no other node has capacity for its usage"),
     ],
 )
 def test_a_run_says_why_a_node_stays_overloaded(run, label, usage, cpus, words):

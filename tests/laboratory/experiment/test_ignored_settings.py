@@ -15,7 +15,7 @@ from swarmlab.laboratory.experiment import versions
     [
         ({"rebalance": "rebalance"}, "ignores --rebalance rebalance"),
         ({"move_time": api.MINUTE}, "ignores --move-time"),
-        ({"measures": {"./mine.py": {}}}, "ignores the measures of ./mine.py"),
+        ({"measures": {"./mine.py": {}}}, "ignores the custom metrics of ./mine.py"),
     ],
 )
 def test_an_earlier_version_is_refused_for_a_later_setting(monkeypatch, setting, words):

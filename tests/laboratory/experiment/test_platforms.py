@@ -177,8 +177,8 @@ def test_the_checks_of_the_docker_mover_apply(setting):
         ({}, "same", "platform: Docker Swarm"),
         ({"platform": "swarmlab"}, "better", "A Docker Swarm cannot deliver this"),
         ({"metrics": "imbalance_memory"}, "better", "A Docker Swarm cannot deliver this"),
-        ({"candidate": "least-allocated"}, "better", "platform: swarmlab's own cluster"),
-        ({"candidate": ["least-allocated", "rebalance"]}, "same", "need swarmlab's own cluster: least-allocated"),
+        ({"candidate": "least-allocated"}, "better", "platform: the built-in orchestrator"),
+        ({"candidate": ["least-allocated", "rebalance"]}, "same", "need the built-in orchestrator: least-allocated"),
     ],
 )
 def test_docker_gets_no_gain_from_placement(fields, verdict, words):

@@ -163,8 +163,8 @@ def test_html_report_says_why_it_has_no_picture() -> None:
     """A cluster is too large, or the results are those of another run."""
     report, outcomes = _run_once(f"{MOST_NODES + 1}x4cpu/8GiB", "poisson:rate=1/s,tasks=1,cpu=1", "spread", "binpack")
     reason = trial_scene(report, outcomes)
-    assert reason == "the page plays runs with at most 1,000 nodes, and this one has 1,001"
-    assert f"There is no picture of a run: {reason}." in html_report(report, outcomes, reason)
+    assert reason == "the web UI plays runs with at most 1,000 nodes, and this one has 1,001"
+    assert f"There is no playback of a run: {reason}." in html_report(report, outcomes, reason)
 
 
 def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +174,7 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(scene, Scene)
     assert [panel.says[-1].say for panel in scene.panels] == ["It stays empty.", "2 tasks travel back."]
     monkeypatch.setattr("swarmlab.laboratory.experiment.scene_observer.MOST_CHANGES", 5)
-    assert trial_scene(report, outcomes) == "the page plays runs in which tasks change their place at most 5 times"
+    assert trial_scene(report, outcomes) == "the web UI plays runs in which tasks change nodes at most 5 times"
 
 
 def test_arms_get_unique_names() -> None:

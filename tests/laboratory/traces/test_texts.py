@@ -230,7 +230,7 @@ def test_invalid_machines_are_rejected(text: str, message: str) -> None:
         ("poisson:rate=1/d,tasks=1M", "poisson: a time of .* years, wanted: at most 100"),
         ("poisson | scale:1000000 | scale:1000000", "scale: a time of .* years, wanted: at most 100"),
         (f"{'x' * 300}", "is no file, format or generator"),
-        ("poisson | slcie:1h-", "unknown step 'slcie'; did you mean 'slice'"),
+        ("poisson | slcie:1h-", "unknown transform 'slcie'; did you mean 'slice'"),
         ("poisson | slice", "slice: no when, wanted: FROM-TO"),
         ("poisson | slice:2h-1h", "wanted: FROM-TO .* the earlier first"),
         ("poisson | inflate:0.5", "factor is 0.5, wanted: at least 1"),

@@ -63,7 +63,7 @@ def test_the_slot_of_a_global_task_is_its_node() -> None:
     ("text", "message"),
     [
         ("{{.Sevice.Name}}", "no 'Sevice' in .Sevice.Name; there is: Node, Service, Task"),
-        ("{{.Task.ID.More}}", "no 'More' in .Task.ID.More; there is: a text"),
+        ("{{.Task.ID.More}}", "no 'More' in .Task.ID.More; there is: a string"),
         ("{{.Service", "'{{' without '}}'"),
         ("{{}}", "the template is empty"),
         ("{{if .Task.Slot}}x", "if without end"),
@@ -76,7 +76,7 @@ def test_the_slot_of_a_global_task_is_its_node() -> None:
         ('{{printf "%s"}}', "printf: no value for %s"),
         ("{{$x}}", "no variable $x"),
         ("{{join (.Task.ID}}", "'(' without ')'"),
-        ("{{join .Service.Labels}}", "join: wanted: texts"),
+        ("{{join .Service.Labels}}", "join: wanted: strings"),
         ("{{index}}", "index with 0 arguments is not supported"),
         ("{{join join}}", "'join' is not supported here"),
         ("{{join (}}", "an operand is missing"),

@@ -255,7 +255,7 @@ def test_a_wrong_aim_is_refused_at_load() -> None:
         name = "sideways"
         aim = "sideways"
 
-    with pytest.raises(Exception, match=r"has the aim 'sideways' \(test_choices.py, line \d+\), wanted one of"):
+    with pytest.raises(Exception, match=r"declares aim = 'sideways' \(test_choices.py, line \d+\), wanted one of"):
         Host(Sideways())
 
 

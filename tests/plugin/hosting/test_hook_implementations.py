@@ -135,8 +135,11 @@ def test_hooks_and_strategies_may_return_any_form_of_moves(load, write, form):
     [
         ("return {'web.01': 'n1'}", "gave of the type dict, wanted Moves, one Move, several or None"),
         ("yield 'web.01', 'n1'", "has a move that is of the type tuple, wanted Move"),
-        ("return Move(1, 'n1', '')", "`task` is of the type int, wanted a text such as task.id"),
-        ("return Move('web.01', nodes.tasks.argmin(), '')", "`to` is of the type int, wanted a text such as nodes.ids"),
+        ("return Move(1, 'n1', '')", "`task` is of the type int, wanted a string such as task.id"),
+        (
+            "return Move('web.01', nodes.tasks.argmin(), '')",
+            "`to` is of the type int, wanted a string such as nodes.ids",
+        ),
         ("return Move('web.01', 'n9', '')", "to 'n9', which is no node"),
         ("while True: yield Move('web.01', 'n1', '')", "moves the task web.01 twice"),
         ("return Moves(kept=['web'])", "has an entry of `kept` that is of the type str, wanted UnmovedService"),

@@ -176,7 +176,9 @@ def test_a_worse_choice_stays_empty_for_that_reason():
     cluster = start("a1 b1")
     cluster.deploy("web", replicas=2, labels=term("node.labels.zone==a else any"))
     cluster.wait(1)
-    assert plan(cluster).notes == ("b1 stays empty: web (its term with 'else' prefers another node that has room)",)
+    assert plan(cluster).notes == (
+        "b1 stays empty: web (its term with 'else' prefers another node with free capacity)",
+    )
 
 
 def test_balance_keeps_a_weighted_term_and_says_so():
@@ -202,7 +204,7 @@ def test_a_plan_names_the_setting_that_frees_a_waiting_task():
     cluster.deploy("web", labels=term("service!=api"))
     cluster.wait(1)
     [note] = plan(cluster).notes
-    assert note.startswith("web waits, although a move of api would make room; the setting make-room=true")
+    assert note.startswith("web is pending, although a move of api would make room; the setting make-room=true")
     cluster.set(make_room="true")
     cluster.wait(5)
     assert sum(cluster.counts("web")) == 1

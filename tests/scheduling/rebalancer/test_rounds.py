@@ -65,7 +65,7 @@ def test_two_full_nodes_change_places_over_a_third() -> None:
     assert rounds(plan) == [(1, "x.2", "n3"), (2, "y.2", "n1"), (3, "x.3", "n2")]
     assert (plan.refused, plan.bound, plan.after) == ((), 2, pytest.approx(0.0, abs=0.001))
     assert plan.moves[0].reason == ("makes room: host-n2 has none until others have left, and host-n3 can wait for it")
-    assert plan.moves[2].reason == "follows the equal task that came to host-n3 while host-n2 had no room"
+    assert plan.moves[2].reason == "follows the equal task that came to host-n3 while host-n2 was full"
 
 
 def test_three_full_nodes_in_a_circle_turn_over_a_fourth() -> None:

@@ -26,7 +26,7 @@ from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_
 from swarmlab.testing import a_node, a_service
 from tests.plugin.hook_builders import a_host, place
 
-STOPS = "each service with one replica stops briefly when it moves"
+STOPS = "each service with one replica has brief downtime when it moves"
 
 
 def start(singles=12, sizes=(8, 8, 8), **settings):

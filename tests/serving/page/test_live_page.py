@@ -52,7 +52,7 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         page.goto(url)
         page.wait_for_selector("h1:text-is('3 nodes wait for the first service.')")
         assert "swarmlab service create --name web" in page.inner_text("#first")
-        page.click("text=The story")
+        page.click("text=Rejoin demo")
         page.wait_for_selector("h1:text-is('Node w4 died and came back.')")
         page.click("text=Live cluster")
         page.wait_for_selector("[aria-label='strategy spread']")

@@ -53,9 +53,9 @@ def test_troubles_are_shown_until_they_are_mended(tmp_path: Path) -> None:
         page.evaluate(READ_AS_LIVE)
         assert page.text_content("h1.trouble") == BLOCKED
         assert page.text_content("#networks").startswith("Remedy: open UDP port 4789 in both directions")
-        assert page.title() == "Network in trouble · swarmlab"
+        assert page.title() == "Network problem · swarmlab"
         assert page.evaluate(FAULTS) == []
-        page.click("text=All 2 troubles of networks")
+        page.click("text=All 2 network problems")
         assert section(page, "Remedy").count() == 2
         section(page, "Where").get_by_text("w2").click()
         assert page.text_content("#details h3") == "w2"

@@ -131,7 +131,7 @@ def test_moves_wait_for_approval(browser: Any, cluster: LiveCluster, mode: str) 
         assert page.evaluate(FAULTS) == []
         assert page.evaluate(PATH_STARTS) == sorted(shown())
         page.click("[data-node=w2]")
-        page.get_by_role("button", name="Show the drain in the picture").wait_for()
+        page.get_by_role("button", name="Preview the drain").wait_for()
         assert page.locator(".trail").count() == 0
         page.keyboard.press("Escape")
         page.click(".offer .command button")

@@ -183,7 +183,7 @@ def test_a_violation_that_cannot_be_repaired_has_a_reason() -> None:
     assert moves.moves == ()
     (kept,) = moves.kept
     assert kept.reason == (
-        "host-n1: service!=db: 1 tasks there, at most 0 (and 1 task more), but there is no room for 2 of them: "
+        "host-n1: service!=db: 1 tasks there, at most 0 (and 1 task more), but there is no capacity for 2 of them: "
         "insufficient resources on 1 node (host-n2 has 2 of 3 CPUs)"
     )
 

@@ -24,7 +24,7 @@ PUBLIC = find_data()
 
 def public(name):
     if not (PUBLIC / name).is_dir():
-        pytest.skip(f"{PUBLIC / name} is missing; set SWARMLAB_DATA to the folder that contains {name}/")
+        pytest.skip(f"{PUBLIC / name} is missing; set SWARMLAB_DATA to the directory that contains {name}/")
     return PUBLIC / name
 
 
@@ -171,7 +171,7 @@ def test_the_table_has_published_rules_ours_and_yours(data, capsys):
 @pytest.mark.parametrize(
     ("words", "code", "error"),
     [
-        (["--tasks", "azure"], Exit.NOT_FOUND, "azure_v1_vm: no such folder"),
+        (["--tasks", "azure"], Exit.NOT_FOUND, "azure_v1_vm: no such directory"),
         (["--tasks", "openbb"], Exit.USAGE, 'did you mean "openb"'),
         (["--tasks", "binpacking", "--picture", "p.svg"], Exit.USAGE, "--picture shows the task openb"),
     ],

@@ -186,7 +186,7 @@ def test_missing_files_and_unknown_policies_are_reported(
     monkeypatch.setenv("SWARMLAB_DATA", str(tmp_path))
     assert main(["reproduce", "openb"]) == Exit.NOT_FOUND
     assert (
-        f"{tmp_path}/openb: no such folder; set SWARMLAB_DATA to the folder that contains openb/"
+        f"{tmp_path}/openb: no such directory; set SWARMLAB_DATA to the directory that contains openb/"
         in capsys.readouterr().err
     )
     assert main(["reproduce", "openb", "--policies", "fgdd"]) == Exit.USAGE
@@ -207,7 +207,7 @@ def test_run_on_a_published_list_matches_the_published_allocation(name: str, pol
     """One seed. The standard deviation over ten seeds is about 0.2 points here and in the publication."""
     data = find_data() / "openb"
     if not data.is_dir():
-        pytest.skip(f"{data}: the openb lists are missing; set SWARMLAB_DATA to the folder that contains openb/")
+        pytest.skip(f"{data}: the openb lists are missing; set SWARMLAB_DATA to the directory that contains openb/")
     machines, tasks = (
         read_machines(data / "openb_node_list_gpu_node.csv"),
         read_tasks(data / f"openb_pod_list_{name}.csv"),

@@ -150,7 +150,7 @@ def test_a_strategy_does_not_win_by_placing_nothing(tmp_path):
     )
     done = run_command(["evaluate", str(file), *TASK, "--metric", "imbalance_cpu", "-o", "json"])
     assert json.loads(done.out)["combined_score"] == 0
-    assert "It leaves more work undone, so its gains do not count" in done.out
+    assert "It leaves more work unfinished, so its gains do not count" in done.out
 
 
 SIZED = """
@@ -167,8 +167,8 @@ def swarmlab_schedule(turn):
     ("columns", "rows", "objection"),
     [
         ("min_size,max_size", ["0,90,90,1,4", "0,90,90,1,4"], "The sizes of its jobs pay"),
-        ("cancel_after", ["0,90,90,5", "0,9,9,"], "It leaves more work undone"),
-        ("cancel_after", ["0,90,90,5", "0,9,9,5"], "It leaves more work undone"),
+        ("cancel_after", ["0,90,90,5", "0,9,9,"], "It leaves more work unfinished"),
+        ("cancel_after", ["0,90,90,5", "0,9,9,5"], "It leaves more work unfinished"),
         ("cancel_after", ["0,9,90,5", "0,90,9,5"], ""),
     ],
 )

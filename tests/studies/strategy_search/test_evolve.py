@@ -22,7 +22,7 @@ def test_the_first_program_is_a_valid_strategy():
 def test_a_folder_with_files_is_left_alone(tmp_path):
     (tmp_path / "notes").touch()
     result = run_command(["evolve", "new", str(tmp_path)])
-    assert (result.code, result.err) == (5, f"Error: {tmp_path} exists already, wanted: a new or empty folder\n")
+    assert (result.code, result.err) == (5, f"Error: {tmp_path} exists already, wanted: a new or empty directory\n")
 
 
 @pytest.mark.parametrize(

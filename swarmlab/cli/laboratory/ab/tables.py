@@ -75,7 +75,7 @@ def print_sweep(sweep: SweepReport, output: str) -> None:
     for own in dict.fromkeys(tuple(winner_lines(report)) for report in sweep.reports):
         for line in own:
             print(printable(line))
-    print(f"verdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
+    print(f"verdict: {sweep.verdict} (the worst of {len(pairs)} A/B tests, each with its own confidence level)")
 
 
 def print_report(report: TrialReport, output: str) -> None:
@@ -189,7 +189,7 @@ def _print_details(report: TrialReport) -> None:
             log: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
             print(f"\n{WAITS_TITLE}:")
             show(comparison.waits, (Column("OF", lambda wait: wait.metric), *log, *EFFECTS[1:]), output="wide")
-        heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
+        heading = "\nmetrics; only the thresholds and unfinished work decide the verdict:" if comparison.gates else ""
         for title, effects in (
             (heading, comparison.judged),
             ("\nother metrics, not part of the verdict:", comparison.others),

@@ -41,7 +41,7 @@ def scheduler(options: argparse.Namespace) -> None:
         and not any(".py" in each or "/" in each for each in (options.strategy or "", *options.plugin))
     ):
         raise UsageError(
-            "--own-process needs --all-hooks or a --strategy or --plugin from a file; what ships runs inside"
+            "--own-process needs --all-hooks or a --strategy or --plugin from a file; built-in ones run in the manager"
         )
     from swarmlab.studies.bench import scheduler_bench
 

@@ -40,7 +40,7 @@ async def kubernetes(options: argparse.Namespace) -> None:
     if case == "openb":
         schedulers = tuple(choose_parts("--schedulers", options.schedulers, openb.OPENB_SCHEDULERS))
         if not (data := find_data() / "openb").is_dir():
-            raise api.NotFound(f"{data}: no such folder; set SWARMLAB_DATA to the folder that contains openb/")
+            raise api.NotFound(f"{data}: no such directory; set SWARMLAB_DATA to the directory that contains openb/")
         orders = call_with_flags(openb.OpenbBench, options, schedulers=schedulers)
         result = await openb.openb_bench(orders, _find_programs(options), data, progress)
     elif case == "attached":
@@ -69,7 +69,7 @@ def _find_programs(options: argparse.Namespace) -> Path:
     from swarmlab.studies.bench.kubernetes.control_plane import NEEDED_PROGRAMS
 
     named = options.programs or os.environ.get("SWARMLAB_KUBERNETES_BIN")
-    wanted = f"wanted: --programs with the folder of {', '.join(NEEDED_PROGRAMS)}"
+    wanted = f"wanted: --programs with the directory of {', '.join(NEEDED_PROGRAMS)}"
     if named:
         folder = Path(named).absolute()
     elif found := shutil.which("kube-apiserver"):

@@ -20,9 +20,11 @@ def examples(options: argparse.Namespace) -> None:
                 path.write_bytes(data)
                 written += 1
             elif path.read_bytes() != data:
-                print_line(f"Note: {path} differs from the example of this version, and stays", error=True)
+                print_line(
+                    f"Note: {path} differs from the example of this version, and was not overwritten", error=True
+                )
     except OSError as error:
         raise api.StateError(
-            f"{error.filename or folder}: {error.strerror}, wanted: a folder for the examples"
+            f"{error.filename or folder}: {error.strerror}, wanted: a directory for the examples"
         ) from error
     print_line(f"files written to {folder}: {written}")

@@ -29,7 +29,7 @@ def new(options: argparse.Namespace) -> int:
     """Evaluate the first strategy, which also checks the task, and write the folder."""
     folder: Path = options.folder
     if folder.exists() and not (folder.is_dir() and not any(folder.iterdir())):
-        raise CommandError(f"{folder} exists already, wanted: a new or empty folder", Exit.CONFLICT)
+        raise CommandError(f"{folder} exists already, wanted: a new or empty directory", Exit.CONFLICT)
     task = task_of(options, default_queue=options.queue)
     with progress_bar("evaluating the first strategy", is_late=True) as progress:
         first = Arm(strategy=str(SEED), queue=options.queue or "")

@@ -146,7 +146,7 @@ def _run_checks(
 def test(options: argparse.Namespace) -> int:
     """Run pytest on the folder with this interpreter."""
     if not Path(options.path).exists():
-        raise api.NotFound(f"{options.path}: no such file or folder")
+        raise api.NotFound(f"{options.path}: no such file or directory")
     if importlib.util.find_spec("pytest") is None:
         raise api.NotFound(f"pytest is not installed; run '{sys.executable} -m pip install pytest'")
     folder = Path(options.path)

@@ -115,7 +115,7 @@ def choose_tasks(names: str | None, needs: Mapping[str, str]) -> list[str]:
     found = []
     for name in dict.fromkeys(choose_parts("--tasks", names, needs)):
         folder = find_data() / needs[name]
-        missing = f"{folder}: no such folder; set SWARMLAB_DATA to the folder with the public traces"
+        missing = f"{folder}: no such directory; set SWARMLAB_DATA to the directory with the public traces"
         if not needs[name] or folder.is_dir():
             found.append(name)
         elif names:
@@ -130,7 +130,8 @@ def _files(options: argparse.Namespace) -> tuple[Path, Path, Path | None]:
     data = find_data() / "openb"
     if not (options.nodes and options.pods) and not data.is_dir():
         raise api.NotFound(
-            f"{data}: no such folder; set SWARMLAB_DATA to the folder that contains openb/, or add --nodes and --pods"
+            f"{data}: no such directory; set SWARMLAB_DATA to the directory that contains openb/, "
+            "or add --nodes and --pods"
         )
     tasks = Path(options.pods or data / "openb_pod_list_default.csv")
     reference = Path(options.reference) if options.reference else data / f"reference_{_list_name(tasks)}.csv"

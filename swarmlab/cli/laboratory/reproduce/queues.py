@@ -133,7 +133,7 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
     unserved = rules.keys() - {case.rule for case in cases} if options.rules or not cases else set()
     for log in missing:
         if unserved & (GPU_RULES if _LOGS[log.name] else BATCH_RULES).keys():
-            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the folder with queues/, or add --log")
+            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the directory with queues/, or add --log")
     if missing:
         print_line(f"Note: logs that {folder} lacks are left out: {', '.join(log.name for log in missing)}", error=True)
     return cases

@@ -160,7 +160,7 @@ def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) ->
         return None
     directory = Path(text)
     if directory.exists() and not directory.is_dir():
-        raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")
+        raise InvalidInput(f"{directory}: a file, wanted: a directory, which may not exist yet")
     make_results_directory(directory)
     require_own_tables(directory, columns)
     return directory

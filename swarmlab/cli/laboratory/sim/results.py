@@ -59,7 +59,9 @@ def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
 
     settings = {(run.run.workload, run.run.cluster, run.run.seed, run.run.horizon) for run in runs.values()}
     if len(settings) > 1:
-        raise api.InvalidSpec("the page shows runs side by side, wanted: the same workload, cluster, seed and horizon")
+        raise api.InvalidSpec(
+            "the web UI shows runs side by side, wanted: the same workload, cluster, seed and horizon"
+        )
     for name, run in runs.items():
         if run.done < 1:
             raise api.StateError(f"{name}: the run was interrupted, wanted: a complete one, which can be repeated")

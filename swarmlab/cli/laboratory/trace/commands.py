@@ -207,7 +207,7 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     elif name.endswith((".csv", ".csv.gz")) and not path.is_dir():
         write = write_table
     elif name.endswith(_FILES) and not path.is_dir():
-        raise InvalidInput(f"{path}, wanted: a name that ends in .json, .json.gz, .csv or .csv.gz, or a folder")
+        raise InvalidInput(f"{path}, wanted: a name that ends in .json, .json.gz, .csv or .csv.gz, or a directory")
     else:
         write = write_csv
     trace = _open(options)

@@ -57,14 +57,16 @@ class NodeLoads:
         return occupying
 
     def write_gauges(self, registry: MetricRegistry) -> None:
-        """Write the gauges for balance, allocation and fragmentation of the ready nodes."""
+        """Write the gauges for balance, allocation and stranded capacity of the ready nodes."""
         uneven: dict[Labels, float] = {(name,): value for name, value in self.imbalances().items()}
         filled: dict[Labels, float] = {}
         for resource, (total, free) in self.resources.items():
             filled[resource,] = float(quality.allocation(total[self.ready], free[self.ready]))
         registry.set_gauges("swarmlab_placement_imbalance_ratio", uneven)
         registry.set_gauges("swarmlab_placement_allocated_ratio", filled)
-        registry.set_gauges("swarmlab_placement_fragmentation_ratio", self._stranded())
+        stranded = self._stranded()
+        registry.set_gauges("swarmlab_placement_stranded_ratio", stranded)
+        registry.set_gauges("swarmlab_placement_fragmentation_ratio", stranded)
         registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self._occupying())))
 
     def lazy_gauges(self, view: Snapshot, services: Mapping[api.ServiceId, str]) -> dict[str, LazyGauge]:

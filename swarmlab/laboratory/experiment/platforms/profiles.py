@@ -35,7 +35,7 @@ class PlatformProfile(NamedTuple):
 
 
 _SETTLING = api.Duration(10 * api.MINUTE)
-SWARMLAB = PlatformProfile("swarmlab", "swarmlab's own cluster", "spread", "strategy", LOST_AFTER)
+SWARMLAB = PlatformProfile("swarmlab", "the built-in orchestrator", "spread", "strategy", LOST_AFTER)
 DOCKER = PlatformProfile(
     "docker", "Docker Swarm", "spread", "platform", LOST_AFTER, moves_by_update=True, settling=_SETTLING
 )

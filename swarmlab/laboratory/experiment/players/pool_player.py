@@ -370,7 +370,7 @@ class PoolPlayer:
         free, units = self._free, self._units[job]
         self._free = free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
         if free[0] < 0 or free[1] < 0 or free[2] < 0:
-            raise InvalidResult(f"starts the job {name!r}, wanted: one that has room")
+            raise InvalidResult(f"starts the job {name!r}, wanted: one that fits")
         elapsed = api.Duration(now - cluster.events.start)
         end = cluster.running[job] = now + self._begin_job(job, elapsed)
         self.progress.job_nodes[job] = self._node_name

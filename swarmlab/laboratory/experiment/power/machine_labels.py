@@ -37,7 +37,7 @@ def check_machines(machines: Sequence[TraceMachine], host: Host) -> list[str]:
     if host.hooks.powers and not any(BOOT_TIME in machine.labels for machine in machines):
         raise api.InvalidSpec(
             f"the plugin {host.hooks.powers[0].plugin} switches machines, but none has a time to boot, wanted: a label "
-            f"as in 8x16cpu/64GiB@{BOOT_TIME}=2m, or the step `| labels:{BOOT_TIME}=2m` after a source with machines"
+            f"as in 8x16cpu/64GiB@{BOOT_TIME}=2m, or the transform `| labels:{BOOT_TIME}=2m` after a source of machines"
         )
     if readers and not _has_labels(machines):
         raise api.InvalidSpec(

@@ -179,7 +179,7 @@ def write_table(trace: Trace, path: Path) -> None:
     found = _tables(trace)
     if len(found) != 1:
         raise api.InvalidSpec(
-            f"{path}: {len(found)} tables ({', '.join(found)}), wanted: a folder, or a name that ends in .json"
+            f"{path}: {len(found)} tables ({', '.join(found)}), wanted: a directory, or a name that ends in .json"
         )
     [text] = found.values()
     data = text.encode()

@@ -149,7 +149,7 @@ def _refuse_scenario(path: Path, start: str) -> None:
     if path.suffix.lower() in (".yml", ".yaml") and has_scenario_keys(start):
         raise api.InvalidSpec(
             f"{path}: a scenario, wanted: a trace, a stack or manifests. A scenario has no list of tasks, and takes "
-            f"no steps or other sources; run it with: swarmlab sim run --workload {shlex.quote(str(path))}"
+            f"no transforms or other sources; run it with: swarmlab sim run --workload {shlex.quote(str(path))}"
         )
 
 

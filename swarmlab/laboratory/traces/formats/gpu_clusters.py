@@ -71,7 +71,7 @@ def read_philly(path: Path, settings: TableSettings) -> Trace:
     """Read jobs. Each becomes a task for each machine of its first attempt, from its first start to its last end."""
     left_out = SkippedRows()
     if settings.share < 1:
-        raise api.InvalidSpec(f"{path}: thin is for tables, wanted: the step | thin:{settings.share:g}")
+        raise api.InvalidSpec(f"{path}: thin is for tables, wanted: the transform | thin:{settings.share:g}")
     try:
         jobs = msgspec.json.decode(read_text(path, note=left_out.note), type=list[dict[str, Any]])
         rows = [row for number, job in enumerate(jobs, 1) for row in _job_rows(path, number, job, left_out)]

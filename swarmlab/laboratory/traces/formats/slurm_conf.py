@@ -49,7 +49,7 @@ def read_site(path: Path) -> Trace:
             remarks.note(f"{path}: {what}: {len(listed):,} ({join_names(listed)})")
 
     unknown_keys = dict.fromkeys(list_unknown_keys(records))
-    note(f"keys that are misspelt, misplaced or {NOT_MODELLED}", unknown_keys)
+    note(f"keys that are misspelled, misplaced or {NOT_MODELLED}", unknown_keys)
     settings = {key: value for one in records if one.kind not in OBJECTS for key, value in one.values.items()}
     if not any(node.is_shown for node in nodes.values()):
         advice = "`scontrol show nodes` has the real ones"

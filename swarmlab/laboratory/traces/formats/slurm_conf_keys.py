@@ -45,7 +45,7 @@ _SUSPECT = re.compile(r"(priority|preempt|select|topology|bf_|sched_).*|.*_depth
 
 
 def list_unknown_keys(records: Iterable[ConfRecord]) -> Iterator[str]:
-    """Yield the keys that are misspelt, misplaced or of a later Slurm. Only the last is valid, but all look alike."""
+    """Yield the keys that are misspelled, misplaced or of a later Slurm. Only the last is valid, but all look alike."""
     settings: dict[str, None] = {}
     for record in records:
         if record.kind not in OBJECTS:

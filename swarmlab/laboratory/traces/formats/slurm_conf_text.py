@@ -124,7 +124,7 @@ def _find_includes(name: str, file: Path, records: list[ConfRecord], where: str)
         candidates = sorted(path.parent.glob(path.name)) if "*" in path.name else [path]
         if files := [candidate for candidate in candidates if candidate.is_file()]:
             return files
-    raise api.NotFound(f"{where}: includes {name}, which does not exist; copy it into the folder of {file}")
+    raise api.NotFound(f"{where}: includes {name}, which does not exist; copy it into the directory of {file}")
 
 
 def expand_hosts(hosts: str) -> list[str]:

@@ -289,7 +289,7 @@ class DockerController:
             if str(self._node.files.root) in str(error):
                 raise api.ExecutorError(
                     f"the Engine at {self._engine.url} does not see the files of secrets and configs; start the node "
-                    f"with {FILES_VARIABLE} set to a folder that both have under the same path: {error}"
+                    f"with {FILES_VARIABLE} set to a directory that both have under the same path: {error}"
                 ) from error
             raise
         self._node.present.add(self._task.id)

@@ -188,7 +188,7 @@ class PlacedTask(BoundTask, frozen=True):
         return f"<task {self.service} on {node}, {self.cpus:g} cores and {self.memory_gib:g} GiB>"
 
 
-@_lacking("a task that a goal assumes", "age", "run_time", "uptime")
+@_lacking("a hypothetical task of a cost function", "age", "run_time", "uptime")
 class AssumedTask(PlacedTask, frozen=True):
     """The stand-in for a task of a goal's candidate."""
 

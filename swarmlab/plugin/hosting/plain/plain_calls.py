@@ -270,7 +270,7 @@ class PlainCalls:
         node = nodes.by_name.get(chosen) if isinstance(chosen, str) else chosen
         node = nodes.by_name.get(node.id) if isinstance(node, NodeView) else None
         if node is None or (at := vars(node)["_at"]) not in places:
-            raise InvalidResult(f"gave {chosen!r:.60}, wanted one of `nodes`, which have room for the task, or None")
+            raise InvalidResult(f"gave {chosen!r:.60}, wanted one of `nodes`, on which the task fits, or None")
         return Plan((Placement(group.id, np.array([at]), np.ones(1, np.int64)),))
 
     def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:

@@ -31,8 +31,8 @@ DETOURS = 32
 #: Why moves that wait for each other are refused.
 CIRCLE = api.Reason(
     "room",
-    "the target cannot take it now: tasks that must leave first wait for this one, no third node has room, and none of "
-    "their services may stop a task first",
+    "the target cannot take it now: tasks that must leave first wait for this one, no third node has capacity, and "
+    "none of their services may stop a task first",
 )
 #: Most attempts to give the budget of refused moves to others.
 BUDGET_PASSES = 4
@@ -244,7 +244,7 @@ class MoveVetting:
                 there = (
                     f"makes room: {names[target]} has none until others have left, and {names[third]} can wait for it"
                 )
-                after = f"follows the equal task that came to {names[third]} while {names[target]} had no room"
+                after = f"follows the equal task that came to {names[third]} while {names[target]} was full"
                 first = replace(move, to=nodes.ids[third], reason=there, outcome="waits", why="")
                 second = self._checks.find_substitute(
                     replace(first, source=first.to, to=move.to, reason=after), planned
@@ -281,7 +281,7 @@ class MoveVetting:
             if self._detours == DETOURS or move.order != STOP_FIRST or is_tied or find_broken_rule(done, move):
                 continue
             self._detours += 1
-            reason = f"{move.reason}; it stops first, since no node has room to wait"
+            reason = f"{move.reason}; it stops first, since no node can hold it meanwhile"
             first = replace(move, round=number, releases=True, reason=reason, outcome="waits", why="")
             others = [replace(each, outcome="waits", why="") for each in waiting if each is not move]
             # The target counts the task from now on, so that no other move takes its place.

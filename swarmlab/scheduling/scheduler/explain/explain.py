@@ -119,7 +119,7 @@ def explain_service(
     open_nodes = int((view.capacity(group) > 0).sum())
     parts = [f"{describe_running(running, wanted)}, on {len(there)} node{'' if len(there) == 1 else 's'}"]
     if count := sum(one.tasks for one in waiting):
-        parts.append("1 task waits" if count == 1 else f"{count} tasks wait")
+        parts.append("1 task is pending" if count == 1 else f"{count} tasks are pending")
     parts.append(f"{open_nodes} of {len(view.nodes)} nodes could take one more")
     records = filter(None, (find_record(task.id) for task in tasks))
     others = sorted({record.strategy for record in records if record.placed} - {strategy, ""})

@@ -28,6 +28,6 @@ def describe_observed_pod(task: api.Task, where: str) -> str:
 def describe_unknown_causes(task: api.Task) -> str:
     """Return the end of the summary about a pod that waits although the filters leave it a node."""
     rules = pod_rules(task.service_annotations.labels)
-    parts = [f"not modelled: {', '.join(rules.unmodelled)}"] if rules is not None and rules.unmodelled else []
+    parts = [f"not modeled: {', '.join(rules.unmodelled)}"] if rules is not None and rules.unmodelled else []
     parts += [f"its scheduler reports: {task.status.err}"] if other_scheduler(task) and task.status.err else []
     return "".join(f"; {part}" for part in parts)

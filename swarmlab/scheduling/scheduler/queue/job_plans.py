@@ -73,7 +73,7 @@ def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
         if not room:
             return str(pending_reason(count_shortages(view.refusals(group))))
         if room < group.count:
-            return f"room for {room} of {group.count} tasks"
+            return f"capacity for {room} of {group.count} tasks"
     return ""
 
 
@@ -84,7 +84,7 @@ def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Re
         mask = np.zeros(len(view.nodes), np.bool_)
         for placement in plan.plan.placements:
             mask[placement.nodes] = True
-        refusals.append(Refusals(mask, f"room is reserved for job {job}", plugin="queue"))
+        refusals.append(Refusals(mask, f"capacity is reserved for job {job}", plugin="queue"))
     return refusals
 
 

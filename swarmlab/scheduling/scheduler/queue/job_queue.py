@@ -258,7 +258,7 @@ class JobQueue:
             return f"the queue {self._host.hooks.queues[0].plugin} has failed, so each job starts when it fits"
         if is_kubernetes(view.snapshot.cluster()):
             return "nothing is preempted on Kubernetes"
-        return "nothing is preempted after a plugin's fault" if has_faults else "the budget of preemptions is used up"
+        return "nothing is preempted after a plugin error" if has_faults else "the budget of preemptions is used up"
 
     def _place_without_queue(self, view: SchedulerView, held: Mapping[str, JobPlan]) -> TurnDraft:
         """Start each job that fits, higher priorities first, as a cluster without a queue does."""

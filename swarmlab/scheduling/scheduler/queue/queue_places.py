@@ -47,7 +47,7 @@ def describe_places(
                 f"{PLACES[place]} in the queue",
                 "" if start is None else _describe_start(start, view.now),
                 stopped,
-                why_no_room(job, index, view) or (f"the room is reserved for {delayed}" if delayed else ""),
+                why_no_room(job, index, view) or (f"the capacity is reserved for {delayed}" if delayed else ""),
                 limit if has_failed or draft.over_budget & {job, ""} else "",
             ]
         texts[job] = "; ".join(filter(None, parts))
@@ -67,7 +67,7 @@ def _describe_held(job: str, found: JobPlan, index: JobIndex, view: SchedulerVie
         if (task := view.snapshot.task(name)) is not None and (task.node_id in nodes or other == job)
     }
     names = [api.node_name(node) or node.id for node in map(view.snapshot.node, nodes) if node is not None]
-    text = f"room on {_shorten(sorted(names))} is reserved for it"
+    text = f"capacity on {_shorten(sorted(names))} is reserved for it"
     return (
         f"{text}; waits until {_shorten(sorted(stopping))} {'has' if len(stopping) == 1 else 'have'} stopped"
         if stopping

@@ -59,9 +59,9 @@ export class Headline {
   #titleOf({ severeTroubles, networkTrouble }) {
     const [first] = severeTroubles;
     if (this.#view.isDisconnected) return "No answer · swarmlab";
-    if (networkTrouble) return "Network in trouble · swarmlab";
+    if (networkTrouble) return "Network problem · swarmlab";
     if (!first || !this.#view.isFollowing) return "swarmlab";
-    return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} in trouble · swarmlab`;
+    return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} degraded · swarmlab`;
   }
 
   /**
@@ -75,7 +75,7 @@ export class Headline {
       if (!first) return [];
       const say = first === networkTrouble ? "" : `${capitalize(first.say)}. `;
       const text = createElement("span", {}, `${say}Remedy: ${first.remedy}.`);
-      const label = count > 1 ? `All ${formatNumber(count)} troubles of networks` : "Details";
+      const label = count > 1 ? `All ${formatNumber(count)} network problems` : "Details";
       return [text, createLink(label, (link) => this.#actions.openNamed("list", "networks", link))];
     });
   }
@@ -96,7 +96,7 @@ export class Headline {
   /** @param {ReturnType<typeof listServices>[number]} service */
   #createServiceButton({ name, running, tasks, isTroubled }) {
     const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} run`;
-    const label = `service ${name}, ${counts}${isTroubled ? ", in trouble" : ""}`;
+    const label = `service ${name}, ${counts}${isTroubled ? ", degraded" : ""}`;
     const button = createElement(
       "button",
       { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },

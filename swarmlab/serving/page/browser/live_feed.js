@@ -113,7 +113,7 @@ export class LiveFeed {
   #setDisconnected(isDisconnected) {
     this.#isDisconnected = isDisconnected;
     const since = this.#lastAnswer.toLocaleTimeString("en-GB");
-    const text = `The cluster has not answered since ${since}. This is its last known state. The page keeps trying.`;
+    const text = `The cluster has not answered since ${since}. This is its last known state. Reconnecting…`;
     setText(this.#banner, isDisconnected ? text : "");
     this.#subscriber?.onConnection(isDisconnected);
   }

@@ -7,7 +7,7 @@ import { readScene } from "page/scene/scene.js";
 /** @import { LiveFeed } from "page/live_feed.js" */
 /** @import { Scene } from "page/scene/scene.js" */
 
-const STORY_LABEL = "The story";
+const STORY_LABEL = "Rejoin demo";
 
 export class SceneChooser {
   #liveButton = createElement("button", { value: "live" }, "Live cluster");
@@ -43,7 +43,7 @@ export class SceneChooser {
 
   async #loadStory() {
     if (this.#story) return this.#story;
-    setText(this.#storyButton, "The story is being simulated…");
+    setText(this.#storyButton, "Simulating the demo…");
     try {
       const response = await fetch("/page/story");
       this.#story = readScene(await response.json(), false);

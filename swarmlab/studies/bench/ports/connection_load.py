@@ -178,7 +178,7 @@ class ConnectionLoad:
     def _expire(self, now: float) -> None:
         while self._queries and self._queries[oldest := next(iter(self._queries))][0] + self._timeout <= now:
             due, address = self._queries.pop(oldest)
-            self._ended.append((due, now, address, f"{NO_ANSWER} of the name server"))
+            self._ended.append((due, now, address, f"{NO_ANSWER} of the DNS server"))
         pending = self._pending
         while pending and (pending[0].connection.fileno() < 0 or pending[0].due + self._timeout <= now):
             request = pending.popleft()

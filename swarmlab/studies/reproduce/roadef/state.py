@@ -136,7 +136,7 @@ class SearchState:
         """Replace the assignment by another feasible one."""
         c = self.columns
         kernel.load_assignment(c, row(assignment))
-        assert np.array(c.room).min() >= 0, "a machine holds more than it has room for"
+        assert np.array(c.room).min() >= 0, "a machine is over its capacity"
         np.asarray(c.machines)[:, kernel.MACHINE_COST] = -np.minimum(np.array(c.spare), 0).sum(axis=1)
         np.asarray(c.machines)[:, kernel.MACHINE_EXCESS] = np.zeros(self.instance.machines, np.int64)
         numbers = c.numbers

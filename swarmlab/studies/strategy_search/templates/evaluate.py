@@ -78,8 +78,8 @@ def main() -> None:
     """Write the evaluation to the files that ShinkaEvolve or AlphaEvolve's client reads."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--program_path", type=Path, help="ShinkaEvolve: the strategy file")
-    parser.add_argument("--results_dir", type=Path, help="ShinkaEvolve: folder for metrics.json and correct.json")
-    parser.add_argument("--program-dir", type=Path, help="AlphaEvolve: folder with initial_program.py")
+    parser.add_argument("--results_dir", type=Path, help="ShinkaEvolve: directory for metrics.json and correct.json")
+    parser.add_argument("--program-dir", type=Path, help="AlphaEvolve: directory with initial_program.py")
     parser.add_argument("--output-file", type=Path, help="AlphaEvolve: file for the score")
     options = parser.parse_args()
     if options.program_path and options.results_dir:

@@ -114,7 +114,7 @@ def test_a_queue_that_lets_jobs_be_cancelled_is_worse(tmp_path):
         ]
     )
     assert code == 1
-    assert "because it leaves more work undone" in output
+    assert "because it leaves more work unfinished" in output
 
 
 def test_critical_path_first_needs_only_the_time_of_the_longest_chain(tmp_path):

@@ -219,7 +219,7 @@ def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, 
     [
         ("(turn.now, [], ['1', '1'], 0)", "starts the job '1', wanted: one that waits"),
         ("(turn.now, [], ['2'], 0)", "starts the job '2', wanted: one that waits"),
-        ("(turn.now + SECOND, [], ['1', '2'], 0)", "starts the job '2', wanted: one that has room"),
+        ("(turn.now + SECOND, [], ['1', '2'], 0)", "starts the job '2', wanted: one that fits"),
         ("(turn.now, ['1'], [], 0)", "preempts the job '1', wanted: one that runs"),
         ("(0, [], ['1'], 0)", "decides at 0 ns"),
         ("(turn.now + HOUR, [], ['1'], 0)", "decides at"),

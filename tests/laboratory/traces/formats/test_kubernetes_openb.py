@@ -43,7 +43,7 @@ def decisions(log: Path) -> list[dict[str, object]]:
 @pytest.mark.parametrize("strategy", ["fgd", "kube"])
 def test_openb_as_kubernetes_objects(strategy: str, tmp_path: Path) -> None:
     if not OPENB.is_dir():
-        pytest.skip(f"{OPENB}: no such folder; set SWARMLAB_DATA to the folder of the public traces")
+        pytest.skip(f"{OPENB}: no such directory; set SWARMLAB_DATA to the folder of the public traces")
     with (
         (OPENB / "openb_node_list_gpu_node.csv").open() as nodes,
         (OPENB / "openb_pod_list_gpuspec33.csv").open() as pods,

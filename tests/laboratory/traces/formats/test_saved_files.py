@@ -247,7 +247,7 @@ def test_one_table_is_written_to_one_file(tmp_path: Path, capsys: pytest.Capture
     for workload, name in (("poisson:tasks=3 | machines:1x1cpu/1GiB", "both.csv"), ("poisson:tasks=3", "x.json.bz2")):
         assert main(["trace", "import", workload, str(tmp_path / name)]) == Exit.INVALID
         assert not (tmp_path / name).exists()
-    assert "wanted: a folder" in capsys.readouterr().err
+    assert "wanted: a directory" in capsys.readouterr().err
 
 
 def test_openb_lists_without_models_and_times(tmp_path: Path) -> None:

@@ -42,8 +42,8 @@ def test_each_job_says_where_it_stands():
     cluster.submit("long", 200, runtime="1h")
     cluster.submit("huge", 1, cpus=5)
     cluster.submit("many", 1, cpus=2, tasks=25)
-    assert cluster.reason("wide") == "first in the queue; expected at 00:02:01 UTC; room for 1 of 4 tasks"
-    assert cluster.reason("long") == "second in the queue; the room is reserved for wide"
+    assert cluster.reason("wide") == "first in the queue; expected at 00:02:01 UTC; capacity for 1 of 4 tasks"
+    assert cluster.reason("long") == "second in the queue; the capacity is reserved for wide"
     assert cluster.reason("huge").startswith("not in the queue, since even without other jobs there is no suitable")
     reasons = [task.status.err for task in cluster.tasks("many")]
     assert reasons[0] == "third in the queue; no suitable node (insufficient resources on 2 nodes)"
@@ -63,7 +63,7 @@ def test_a_reservation_holds_room_on_nodes(strategy):
     cluster.submit("whole", 10, cpus=4, runtime="1m")
     cluster.submit("spare", 300, tasks=2, runtime="10m")
     assert cluster.states("spare") == ["RUNNING", "PENDING"]
-    assert cluster.reason("spare") == "second in the queue; the room is reserved for whole.0"
+    assert cluster.reason("spare") == "second in the queue; the capacity is reserved for whole.0"
     cluster.run(55)
     assert cluster.starts["whole"] == [pytest.approx(51, abs=1)]
 
@@ -123,7 +123,7 @@ def crowded(queue="priority", **more):
 def test_an_urgent_job_displaces_the_fewest_victims_which_later_finish(kills):
     cluster = crowded(managers=3)
     cluster.submit("urgent", 10, cpus=2, priority=9)
-    assert cluster.reason("urgent") == "room on w1 is reserved for it; waits until big.0 has stopped"
+    assert cluster.reason("urgent") == "capacity on w1 is reserved for it; waits until big.0 has stopped"
     assert cluster.reason("big").startswith("first in the queue; preempted by urgent.0")
     assert cluster.explain(cluster.tasks("big")[0]).summary.startswith("preempted by urgent.0, and has its grace")
     for _ in range(kills):
@@ -146,7 +146,7 @@ def test_held_room_goes_to_no_service_and_other_nodes_go_on():
     cluster.submit("web", 1000, mode={"replicated": api.ReplicatedService(2)})
     assert sorted(cluster.states("web")) == ["PENDING", "RUNNING"]
     [waiting] = [task for task in cluster.tasks("web") if not task.node_id]
-    assert "room is reserved for job urgent.0 on 1 node" in cluster.explain(waiting).summary
+    assert "capacity is reserved for job urgent.0 on 1 node" in cluster.explain(waiting).summary
     cluster.run(25)
     assert cluster.states("urgent") == ["RUNNING"]
 
@@ -341,7 +341,7 @@ def test_a_live_queue_chooses_and_reserves_nodes(tmp_path):
             cluster.submit(f"{name}-{node}", 50, cpus, runtime=runtime, user=node)
     cluster.run(10)
     assert cluster.reason("whole-w2").startswith("second in the queue; expected at 00:01:06 UTC")
-    assert cluster.reason("long-w2").endswith("the room is reserved for whole-w2.0")
+    assert cluster.reason("long-w2").endswith("the capacity is reserved for whole-w2.0")
     cluster.run(100)
     assert [cluster.starts[f"{name}-w2"][0] for name in ("first", "whole", "long")] == pytest.approx(
         [6, 56, 106], abs=2

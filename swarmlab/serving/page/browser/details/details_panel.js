@@ -20,7 +20,7 @@ import { serviceOf } from "page/scene/arm.js";
 const POLL_MILLISECONDS = 2000;
 const MOST_FORECAST_ROWS = 8;
 const FORECAST_HEADINGS = {
-  loss: "What if it dies",
+  loss: "What if it fails",
   drain: "What if it is drained",
   replica: "What if it gets one more replica",
 };
@@ -173,7 +173,7 @@ export class DetailsPanel {
       const body = {
         change,
         isShown: selected.change === change,
-        sentence: preview?.sentence ?? "The cluster works it out.",
+        sentence: preview?.sentence ?? "Computing the forecast…",
         rows: change === "replica" ? [] : truncateRows(preview?.rows ?? [], MOST_FORECAST_ROWS),
         notes: preview?.notes ?? [],
       };

@@ -19,7 +19,7 @@ const describeServices = (view) => {
   /** @type {Row[]} */
   const rows = listServices(view).map(({ name, running, tasks, isTroubled }) => [
     [{ kind: "service", name }],
-    `${running} of ${tasks} run${isTroubled ? ", in trouble" : ""}`,
+    `${running} of ${tasks} run${isTroubled ? ", degraded" : ""}`,
   ]);
   return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
 };
@@ -42,7 +42,7 @@ const describeMoves = (view, census) => {
     [{ kind: "task", name: slot }],
     `${scene.nodeName(source)} → ${scene.nodeName(target)}, because ${why}`,
   ]);
-  if (!rows.length) return [textSection("", "None does.")];
+  if (!rows.length) return [textSection("", "None.")];
   return [
     commandsSection("Commands", [rebalanceCommand(scene, "plan"), rebalanceCommand(scene, "apply")]),
     rowsSection(countOf(scene.waiting.count ?? 0, "move"), rows),
@@ -56,7 +56,7 @@ const describeNetworks = (view) => {
   const others = (view.scene.networks.count ?? 0) - troubles.length;
   return [
     ...troubles.flatMap(networkSections),
-    commandsSection(others ? `To see ${countOf(others, "more trouble")}` : "Commands", ["swarmlab doctor"]),
+    commandsSection(others ? `To see ${countOf(others, "more problem")}` : "Commands", ["swarmlab doctor"]),
   ];
 };
 
@@ -64,6 +64,6 @@ const describeNetworks = (view) => {
 export const LISTS = new Map([
   ["services", { title: "Services", describe: describeServices }],
   ["history", { title: "History", describe: describeHistory }],
-  ["moves", { title: "Moves that wait", describe: describeMoves }],
-  ["networks", { title: "Troubles of networks", describe: describeNetworks }],
+  ["moves", { title: "Proposed moves", describe: describeMoves }],
+  ["networks", { title: "Network problems", describe: describeNetworks }],
 ]);

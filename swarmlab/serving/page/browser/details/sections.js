@@ -135,6 +135,6 @@ function createForecast({ change, isShown, sentence, rows, notes }, actions) {
     createElement("p", {}, sentence),
     ...(rows.length ? [createRows(rows, actions)] : []),
     ...notes.map((note) => createElement("p", { className: "aside" }, `${capitalize(note)}.`)),
-    createElement("button", properties, `Show the ${change} in the picture`),
+    createElement("button", properties, `Preview the ${change}`),
   ];
 }

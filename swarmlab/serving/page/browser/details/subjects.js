@@ -73,7 +73,7 @@ function pastOfTask({ scene, isPast }, { census, name }) {
   const rows = lasting
     .slice(-MOST_STOPS)
     .map(({ at, node, why }) => [scene.toClock(at), node ? scene.nodeName(node) : `waited: ${why}`]);
-  return rowsSection("Where it was", rows);
+  return rowsSection("Placement history", rows);
 }
 
 /**
@@ -91,12 +91,12 @@ export function describeTask(view, selected, serverSections) {
   const { stop, kind, service } = task;
   const node = stop.node ? scene.nodeName(stop.node) : "no node";
   const reason = stop.why && !serverSections.length ? `Because ${stop.why}.` : "";
-  const why = textSection(stop.node ? `Why on ${node}` : "Why it waits", reason);
+  const why = textSection(stop.node ? `Why on ${node}` : "Why it is pending", reason);
   if (census.isShadow) {
-    const state = `${census.arm.strategy} would have it on ${node}. The task itself is in the other picture.`;
+    const state = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
     return [textSection("State", state), why, past];
   }
-  let state = "Waits for a node";
+  let state = "Pending";
   /** @type {Links} */
   const links = [{ kind: "service", name: service.name }];
   if (stop.node) {
@@ -155,7 +155,7 @@ export function describeNode(view, { census, name: id }, forecasts) {
   return [
     textSection("State", `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(used.slots.size, "task")}`),
     ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
-    commandsSection("To see its other troubles", otherTroubles ? ["swarmlab doctor"] : []),
+    commandsSection("To see its other problems", otherTroubles ? ["swarmlab doctor"] : []),
     linksSection(tasksHeading, taskLinks(census, used.slots)),
     textSection("What the strategy does", state === "back" ? census.arm.rule : ""),
     commandsSection(

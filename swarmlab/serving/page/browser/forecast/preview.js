@@ -51,13 +51,13 @@ export class Preview {
     this.question = question;
     this.notes = notes;
     const effects = [...this.#addShifts(shifts), ...this.#addUnplaced(unplaced), ...(error ? [] : this.#addEnded())];
-    if (!settled) effects.push("the cluster would not come to rest");
+    if (!settled) effects.push("the cluster would not converge");
     const condition = {
       loss: `If ${scene.nodeName(question.name)} is lost`,
       drain: `If ${scene.nodeName(question.name)} is drained`,
       replica: `If ${question.name} gets one more replica`,
     }[question.change];
-    const outcome = effects.join("; ") || "no task changes its place";
+    const outcome = effects.join("; ") || "no task moves";
     this.sentence = error ? `No forecast: ${error}.` : `${condition}, ${outcome}.`;
   }
 

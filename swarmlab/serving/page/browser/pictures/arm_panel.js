@@ -14,7 +14,7 @@ import { describeOutcome } from "page/scene/sentences.js";
 /** @import { Summary } from "page/scene/sentences.js" */
 /** @import { Theme } from "page/theme.js" */
 
-const POINTING_HINT = "What if a node dies? Point at it, open it, or use Tab and the arrow keys.";
+const POINTING_HINT = "What if a node fails? Point at it, open it, or use Tab and the arrow keys.";
 const MOST_NAMED_TARGETS = 3;
 
 export class ArmPanel {

@@ -162,10 +162,10 @@ export class Arm {
     const firstPosition = previous?.say ? previous.firstPosition : position;
     troubles.push({ position, at, service, say, severe, slots, failures, firstPosition });
     if (Boolean(previous?.say) !== Boolean(say)) {
-      let verb = slots.length ? "fails" : "in trouble";
+      let verb = slots.length ? "fails" : "degraded";
       if (removed) verb = "was removed";
       else if (!say) verb = "recovers";
-      const ending = `${service} ${removed ? "was removed" : "is no longer in trouble"}.`;
+      const ending = `${service} ${removed ? "was removed" : "is no longer degraded"}.`;
       this.troubleEvents.push({ position, at, mark: `${service} ${verb}`, say: say || ending });
     }
     const failedBefore = previous?.slots ?? [];

@@ -127,7 +127,7 @@ export function summarize(view, states) {
   const counts = describeCounts(view, states);
   const headline = (networkTrouble ?? event ?? trouble)?.say ?? (title || counts);
   const others = troubles.filter((each) => each !== trouble).map((each) => each.say);
-  if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} in trouble`);
+  if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} degraded`);
   const remarks = scene.isLive ? [headline === counts ? "" : counts, ...others, ...nodeRemarks].filter(Boolean) : [];
   const hasVerdicts = Boolean(event || title);
   return { headline, remarks, severeTroubles, trouble, networkTrouble, hasVerdicts, isEmpty: false };
@@ -141,7 +141,7 @@ export function summarize(view, states) {
  */
 export function describeOutcome(view, census, { hasVerdicts, trouble, networkTrouble, isEmpty }) {
   const { since, verdicts } = census.arm;
-  if (!view.isFollowing && since > view.second) return `It decides since ${view.scene.toClock(since)}.`;
+  if (!view.isFollowing && since > view.second) return `It has been active since ${view.scene.toClock(since)}.`;
   if (hasVerdicts) return verdicts.findLast(view.isPast)?.say ?? "";
   const own = trouble && view.troubles(census).find((each) => each.service === trouble.service);
   if (own?.failures) {
