@@ -102,7 +102,7 @@ STANDARD_TERMS = {
     "plain form": "object API",
     "over columns": "vectorized API",
     "process of plugins": "plugin process",
-    "node process(es)?(?! has stopped, and may restart)": "daemon",  # Managers compare this text of older workers.
+    "node process(es)?": "daemon",
     "virtual address(es)?": "virtual IP",
     "folders?": "directory",
     "gates? (is|are) (kept|broken)": "a threshold passes or fails",

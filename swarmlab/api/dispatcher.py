@@ -8,7 +8,7 @@ from swarmlab.api.value import SECOND, Duration, Instant, TaskId, Value
 from swarmlab.api.volumes import VolumeAssignment
 
 #: Messages of a DISCONNECTED node whose heartbeats say why it takes no tasks.
-NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its node process has stopped, and may restart"
+NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its daemon has stopped, and may restart"
 #: Time between two measurements of the tasks of a worker.
 USAGE_PERIOD = Duration(10 * SECOND)
 #: Largest usage: a million CPUs, or about a petabyte. Sums of such amounts are exact as floats.

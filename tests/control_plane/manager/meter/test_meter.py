@@ -30,6 +30,7 @@ def test_a_node_is_lost_and_returns() -> None:
     assert found["swarmlab_rebalance_moves_total"]["return", "moved"] == 2
     assert found["swarmlab_rebalance_pingpong_total"] == {(): 0}
     assert found["swarmlab_nodes"] == {("ready",): 4}
+    assert found["swarmlab_placement_stranded_ratio"] == found["swarmlab_placement_fragmentation_ratio"] != {}
     assert found["swarmlab_dispatcher_sessions"] == {(): 4}
     assert found["swarmlab_strategy_info"] == {("rebalance", "places"): 1, ("rebalance", "moves"): 1}
     beats = found["swarmlab_dispatcher_heartbeat_lateness_seconds"][()]
