@@ -22,6 +22,7 @@ from swarmlab.laboratory.reports.report_text import (
     comparison_heading,
     describe_arm,
     describe_conditions,
+    describe_verdict,
     format_change,
     format_number,
     format_recorded,
@@ -87,9 +88,10 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         outcomes: {arm: {seed: result}}
         scene: What the picture plays, or why there is none.
     """
-    title = f"{_title(report)}: {report.verdict}"
+    verdict = describe_verdict(report.verdict, *report.comparisons)
+    title = f"{_title(report)}: {verdict}"
     curves = _sweep_curves([report], [""]) if len(report.comparisons) > 1 else []
-    head = _overview(_title(report), report.verdict, to_overview(report))
+    head = _overview(_title(report), verdict, to_overview(report))
     return to_document(title, [*head, *_winners(report), *curves, *_body(report, outcomes, scene)])
 
 

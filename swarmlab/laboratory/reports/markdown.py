@@ -15,6 +15,7 @@ from swarmlab.laboratory.reports.report_text import (
     comparison_heading,
     describe_arm,
     describe_conditions,
+    describe_verdict,
     format_change,
     format_number,
     format_recorded,
@@ -116,7 +117,8 @@ def _sign(verdict: str, *comparisons: Comparison) -> str:
 def _headline(report: TrialReport) -> str:
     if len(report.comparisons) == 1:
         [comparison] = report.comparisons
-        return f"{_escaped(comparison.candidate)} against {_escaped(name_baselines(report))}: {comparison.verdict}"
+        verdict = describe_verdict(comparison.verdict, comparison)
+        return f"{_escaped(comparison.candidate)} against {_escaped(name_baselines(report))}: {verdict}"
     return f"{len(report.comparisons)} candidates against {_escaped(name_baselines(report))}"
 
 

@@ -9,7 +9,7 @@ from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
-from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE, MetricChange
+from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.platform_choice import describe_platform
 from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.summary import join_texts
@@ -124,6 +124,11 @@ def largest_groups(comparison: Comparison, most: int = MOST_GROUPS) -> list[Metr
     """Return the waits of all jobs, and of the accounts and the users with the most jobs."""
     kinds = groupby(comparison.waits, key=lambda wait: wait.metric.partition(" ")[0])
     return [wait for _, waits in kinds for wait in islice(waits, most)]
+
+
+def describe_verdict(verdict: str, *comparisons: Comparison) -> str:
+    """Return a verdict for a heading: "passed" in place of "same" if thresholds decided it."""
+    return "passed" if verdict == SAME and any(one.gates for one in comparisons) else verdict
 
 
 def comparison_heading(comparison: Comparison) -> str:

@@ -75,6 +75,15 @@ def test_junit_report() -> None:
     ]
 
 
+def test_the_heading_says_that_thresholds_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    trial = Trial(a_plan(seeds=6, rules=ComparisonRules(gates=(parse_gate("moves <= +150%"),))))
+    report = trial.run(SyntheticBackend(lambda _, metrics: metrics))
+    assert report.verdict == "same"
+    assert re.search(r"(?m)^### .*: passed$", markdown_of(report))
+    assert ": passed</title>" in html_report(report, {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms})
+
+
 class _TagCollector(HTMLParser):
     def __init__(self) -> None:
         super().__init__()

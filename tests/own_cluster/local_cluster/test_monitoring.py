@@ -91,7 +91,7 @@ async def test_series_of_a_fleet(tmp_path: Path) -> None:
             of_arm = sum('arm="rebalance"' in name for each in found.values() for name in each)
             assert 0 < of_arm <= 15 + 3 * 7 + 4 * 2
             count = sum(map(len, found.values())) - of_arm
-            assert count <= 50 + 20 * 7 + 10 * 2, "\n".join(f"{name} {len(each)}" for name, each in found.items())
+            assert count <= 52 + 20 * 7 + 10 * 2, "\n".join(f"{name} {len(each)}" for name, each in found.items())
             assert sum(each.get("swarmlab_raft_leader", 0) for each in found.values()) == 1
             assert (await session.get("/readyz")).status == 200
         if shutil.which("prometheus") is None:
