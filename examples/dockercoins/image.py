@@ -1,7 +1,7 @@
 """Write a root file system with this Python and dockercoins to standard output, as a tar for `docker import`.
 
 Everything comes from this machine: the interpreter, its standard library without tests and graphics, redis-server
-if it is installed, the shared libraries that they need, and the files in this directory. So it works without a registry.
+if it is installed, the shared libraries that they need, and the files in this directory. So it needs no registry.
 The image has about 70 MB.
 """
 
