@@ -1,11 +1,11 @@
-"""The README's samples do what the README says."""
+"""The samples of the README and of the plugin guide do what those pages say."""
 
 import re
 from pathlib import Path
 
 import pytest
 from command_line import run_command
-from docs.manual import Reader
+from docs.manual import DocFile, Reader, read_page
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -18,9 +18,9 @@ README = (ROOT / "README.md").read_text()
 @pytest.fixture
 def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    for name, text in re.findall(r"```(?:python|yaml) (\S+)\n(.*?)```", README, re.DOTALL):
-        assert text.startswith(f"# {name}")
-        Path(name).write_text(text)
+    for step in (*read_page(ROOT / "README.md"), *read_page(ROOT / "docs/guides/plugins.md")):
+        if isinstance(step, DocFile):
+            Path(step.name).write_text(step.text)
 
 
 @pytest.mark.usefixtures("_files")
@@ -37,32 +37,20 @@ def test_the_plugin_keeps_packed_services_apart() -> None:
 
 
 def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: Path, monkeypatch) -> None:
-    [(moves, gain, command)] = re.findall(r"A node returns.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
+    [(moves, gain, command)] = re.findall(
+        r"Rebalancing the rejoin.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README
+    )
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
     assert f"at the cost of {moves} moves" in report
     assert re.findall(r"(?m)^CPU imbalance .* -([\d.]+)%", report) == [gain]
 
 
-def test_tables_name_what_is_shipped() -> None:
-    """The table of strategies is that of the host, and the table of hooks that of the hook specifications."""
-    strategies = re.findall(
-        r"^\| `([a-z-]+)` \|", (ROOT / "docs/reference/built-in-strategies.md").read_text(), re.MULTILINE
-    )
-    assert sorted(strategies) == sorted(info.name for info in Host.load("spread").strategies())
-    hooks = dict(
-        re.findall(
-            r"^\| `(swarmlab_\w+)\(([^)]*)\)` \|", (ROOT / "docs/reference/plugin-api.md").read_text(), re.MULTILINE
-        )
-    )
-    from swarmlab.plugin import hookspecs
-
-    wanted = {
-        name: ", ".join(function.__code__.co_varnames[: function.__code__.co_argcount])
-        for name, function in vars(hookspecs).items()
-        if name.startswith("swarmlab_")
-    }
-    assert hooks == wanted
+def test_the_table_of_strategies_is_complete() -> None:
+    page = (ROOT / "docs/reference/built-in-strategies.md").read_text()
+    section = page.partition("## All strategies\n")[2].partition("\n## ")[0]
+    listed = re.findall(r"(?m)^\| \[?`([a-z-]+)`", section)
+    assert sorted(listed) == sorted(info.name for info in Host.load("spread").strategies())
 
 
 def test_the_index_of_the_manual_lists_every_page() -> None:

@@ -9,7 +9,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
-from docs.manual import KUBERNETES, PAGES, ROOT, DocCommand, DocFile, Reader, read_page
+from docs.manual import KUBERNETES, PAGES, ROOT, DocCommand, Reader, read_page
 from kubernetes_builders import node
 
 from swarmlab.cli.main import build_call
@@ -63,12 +63,11 @@ ON_KUBERNETES = [page for page in PAGES if any(getattr(step, "reason", "") == KU
 
 @pytest.mark.parametrize("page", ON_KUBERNETES, ids=lambda page: page.stem)
 def test_commands_for_kubernetes_work_in_their_order(page, kubernetes, tmp_path, monkeypatch) -> None:
-    """The cluster has the nodes of `.ci/kubernetes start`, and the folder has README's plugins."""
+    """The cluster has the nodes of `.ci/kubernetes start`."""
     kubernetes.create(*(node(f"node-{number}") for number in range(1, 5)))
     monkeypatch.setenv("PATH", kubernetes.environment()["PATH"])
-    files = [step for step in read_page(ROOT / "README.md") if isinstance(step, DocFile)]
     with Reader(tmp_path, monkeypatch) as reader:
-        for step in (*files, *read_page(page)):
+        for step in read_page(page):
             if not isinstance(step, DocCommand) or step.reason == KUBERNETES:
                 reader.do(step)
 

@@ -17,6 +17,8 @@ from docs.manual import ROOT, DocFile, read_page
 from waiting import PATIENCE_SECONDS, wait_until
 
 README = ROOT / "README.md"
+PLUGINS = ROOT / "docs/guides/plugins.md"
+QUICKSTART = ROOT / "docs/start/quickstart.md"
 on_both = pytest.mark.parametrize("system", [pytest.param("native", marks=pytest.mark.long), "macos"], indirect=True)
 on_macos = pytest.mark.parametrize("system", ["macos"], indirect=True)
 
@@ -31,7 +33,7 @@ def system(request, monkeypatch):
         monkeypatch.setenv("DOCKER_HOST", f"unix://{folder}/no-engine")
         if request.param == "macos":
             monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
-        for step in (*read_page(README), *read_page(ROOT / "docs/guides/plugins.md")):
+        for step in (*read_page(README), *read_page(PLUGINS)):
             if isinstance(step, DocFile):
                 Path(step.name).write_text(step.text)
         yield request.param
@@ -43,8 +45,8 @@ def run(line, *, fails=False):
     return done.stdout + done.stderr
 
 
-def type_section(heading):
-    steps = [step for step in read_page(README) if step.heading == heading and not isinstance(step, DocFile)]
+def type_section(page, heading):
+    steps = [step for step in read_page(page) if step.heading == heading and not isinstance(step, DocFile)]
     return {step.text: run(step.text) for step in steps if not step.reason}
 
 
@@ -68,7 +70,7 @@ def test_a_node_returns(system):
         return sorted(task["node"] for task in tasks if task["status"]["state"] == task["desired_state"] == "running")
 
     with local_cluster() as greeting:
-        type_section("See a node return")
+        type_section(QUICKSTART, "Fail a node and bring it back")
         wait_until(lambda: list_nodes() == ["w1", "w2", "w3", "w4"], Path("log").read_text, 1)
         for path in ("/", "/metrics"):
             with urlopen(re.search(r"http://[\d.:]+", greeting)[0] + path) as answer:
@@ -84,10 +86,9 @@ def test_a_node_returns(system):
 @on_both
 def test_the_laboratory(system):
     run("swarmlab demo examples")
-    printed = type_section("The laboratory") | type_section("Try your own workload")
+    printed = type_section(README, "Run an A/B test in CI") | type_section(PLUGINS, "Simulate and A/B test a plugin")
+    printed |= type_section(README, "Compare placements in Grafana")
     reports = [text for line, text in printed.items() if line.startswith("swarmlab ab ")]
-    # Only the command after it needs a registry.
-    reports += [run(step.text) for step in read_page(README) if step.text.endswith("--grafana")]
     assert ["verdict: better" in report for report in reports] == [True] * 4, reports
     for report in reports:
         # On a slow machine, there is a line of progress each minute.
