@@ -26,7 +26,7 @@ from swarmlab.plugin import (
 )
 
 OPTIONS = (
-    Option("routing", "overlay", "overlay: all replicas get equal shares of a caller's calls; local: its node's first"),
+    Option("routing", "overlay", "overlay: balance calls across all replicas; local: prefer the caller's node"),
     Option("rtt_ms", 0.5, "round-trip time between two nodes if no node has a zone"),
     Option("timeout_ms", 10_000.0, "duration of a call to a saturated node, or to a service without a task"),
 )

@@ -10,9 +10,9 @@ from swarmlab.plugin import JobPeriod, NodePeriod, Option, hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the power of resources, and the tariff."""
     return (
-        Option("cpu_watts", 10.0, "power of a CPU that is used, or else reserved"),
-        Option("gpu_watts", 300.0, "power of a GPU that a job holds"),
-        Option("night_hours", 6.0, "hours from midnight on in which power has the night's price"),
+        Option("cpu_watts", 10.0, "watts per used CPU, or per reserved CPU without usage data"),
+        Option("gpu_watts", 300.0, "watts per reserved GPU"),
+        Option("night_hours", 6.0, "hours after midnight during which the night price applies"),
         Option("night_price", 0.1, "price of a kWh at night"),
         Option("day_price", 0.3, "price of a kWh in the rest of the day"),
         Option("start_hour", 0.0, "time of day at which the run starts, such as 14.5 for 14:30"),

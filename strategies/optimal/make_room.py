@@ -41,7 +41,7 @@ class MakeRoom(Spread):
 
     Args:
         effort: Budget of CP-SAT for a plan, in deterministic seconds: each is about three seconds of a processor.
-        cells: Maximum number of variables (pairs of service and node) for CP-SAT; larger clusters do without it.
+        cells: Maximum number of variables (pairs of service and node) for CP-SAT; larger problems skip it.
         seed: Seed of CP-SAT.
         wait: Maximum time in seconds that a plan of a live cluster waits for CP-SAT.
     """

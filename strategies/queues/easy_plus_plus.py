@@ -12,7 +12,7 @@ STEPS = (0, 1, 5, 15, 30, 60, 120, 300, 600, 1200, 3000, 6000)
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the option: how an estimate is corrected."""
-    return (Option("steps", True, "raise an exceeded estimate in steps; false: to the request at once"),)
+    return (Option("steps", True, "raise an exceeded estimate in steps; false: jump to the requested time"),)
 
 
 @hookimpl

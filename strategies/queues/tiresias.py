@@ -9,7 +9,7 @@ from swarmlab.plugin import MINUTE, SECOND, Option, Turn, hookimpl
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the option: the limit of the first class."""
-    return (Option("threshold", 18_000, "GPU seconds after which a job comes behind all that have had fewer"),)
+    return (Option("threshold", 18_000, "GPU seconds after which a job is demoted to the lower priority"),)
 
 
 @hookimpl

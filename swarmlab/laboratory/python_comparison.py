@@ -105,10 +105,10 @@ def compare(
     horizon: str = "0",
     skip_estimates: bool = False,
 ) -> ComparisonResult:
-    """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are shares, not per cent.
+    """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are fractions, such as 0.95.
 
     Strategies, plugins and queues are as for `run_workload`, except that each run gets its own copy of an instance.
-    `baseline=None` selects that of the platform, as `ab` does without `--baseline`.
+    `baseline=None` selects the platform's scheduler, as `ab` does without `--baseline`.
 
     Raises:
         NotFound: A file does not exist.

@@ -111,7 +111,7 @@ class Term(api.Value, frozen=True, kw_only=True):
     Set one of `service`, `label` and `node`. A term with none of them always holds.
     """
 
-    #: Id or name of a service, also that within the stack of the group; `OWN` is the group's own.
+    #: Service id or name; within the group's stack, the short name works. `OWN` is the group's own service.
     service: str = ""
     #: (key, value) of a service label: the term is about all services with this label.
     label: tuple[str, str] = ("", "")
@@ -119,7 +119,7 @@ class Term(api.Value, frozen=True, kw_only=True):
     node: str = ""
     #: True for anti-affinity, false for affinity. It has no effect on a `node` expression.
     avoid: bool
-    #: Key of constraints whose values are the topology domains. The default makes each node a domain.
+    #: Topology key, such as `node.labels.zone`. By default, each node is its own domain.
     domain: str = "node.id"
     #: True for a required term, which rejects nodes; false for a preferred (soft) term, which scores them.
     hard: bool = True
@@ -128,13 +128,13 @@ class Term(api.Value, frozen=True, kw_only=True):
     #: Also apply the term to the other services when their tasks are placed.
     symmetric: bool = True
     #: With `avoid`: maximum number of these tasks in one domain, including the group's own if the term is about them.
-    #: 0: none, apart from the task itself.
+    #: 0 allows only the task itself.
     most: int = 0
     #: Fallback choices, best first. A hard term uses the first with free capacity, and rejects nodes that match none.
     otherwise: tuple["Term", ...] = ()
     #: Whether a soft term takes precedence over the strategy. Since plugin API 1.2.
     decides: bool = False
-    #: Name of the service that has the term; empty: each one for which the hook returns it. Since plugin API 1.2.
+    #: Service that the term applies to; if empty, any for which the hook returns it. Since plugin API 1.2.
     owner: str = ""
 
     @property

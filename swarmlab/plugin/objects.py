@@ -218,7 +218,7 @@ class ServiceView(api.Value, frozen=True, kw_only=True):
     replicas: int = 0
     #: Version of the current service spec.
     spec_version: int = 0
-    #: Whether its tasks are tied to their nodes, as in a global service or DaemonSet. They keep no node in use.
+    #: Whether its tasks are tied to their nodes (global service, DaemonSet). A node with only such tasks is idle.
     is_node_bound: bool = False
     #: Container image of a new task, without a digest.
     image: str = ""

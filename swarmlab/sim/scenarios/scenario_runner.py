@@ -155,8 +155,8 @@ def run_scenario(
         parameters: Parameters of the strategy, options as PLUGIN.KEY, and settings of the rebalancer as rebalancer.KEY.
         progress: Called with the elapsed share of the virtual time.
         regret: Objective of the strategy "optimal", which then evaluates each plan. This does not affect the run.
-        follow: As in `play_scenario`.
-        catalog: As for `Host.load`.
+        follow: Called with the simulated cluster before the run starts.
+        catalog: Catalog in which strategies and plugins are looked up by name.
 
     Raises:
         InvalidSpec: The file is not a valid scenario, or one of its events is impossible.
