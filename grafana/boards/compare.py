@@ -156,7 +156,7 @@ def _judged_variable() -> QueryVariable:
     others = f'last_over_time(swarmlab_arm_measure{{{RUN},measure!~"{"|".join(_MEASURES)}"}}[$__range])'
     unjudged = f"(group by (measure) ({others}) unless on () {judged})"
     found = first_of(any_of(drawn, deciding, gated), unjudged, with_label(ALWAYS, "measure", "packing"))
-    return with_all(ordered_variable("measure", "Measure", f"sort({found})", "measure"))
+    return with_all(ordered_variable("measure", "Metric", f"sort({found})", "measure"))
 
 
 def _node_events(*, leave: bool) -> str:
@@ -387,12 +387,12 @@ def scorecard(unjudged: str) -> table.Panel:
         "baseline, and its true value lies in the interval; from a baseline near 0, a judged metric has a difference. "
         "A threshold has the interval that decides it. Otherwise: each arm.",
         first_of(_judged_cells(), unjudged),
-        "Measure",
+        "Metric",
         ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
     ).height(6)
     return (
         _with_verdicts(panel, [*((text, colour) for _, _, text, colour in _CELLS), _PRICE])
-        .override_by_name("Measure", [setting("custom.minWidth", 260), _WRAPPED])
+        .override_by_name("Metric", [setting("custom.minWidth", 260), _WRAPPED])
         .override_by_regexp("Baseline|Candidate|Cand[.] .*|Diff.*", [setting("custom.width", 94)])
         .override_by_regexp("Interval .*", [setting("custom.width", 108)])
         .override_by_name(_CHANGE[0], [setting("custom.width", 136)])
