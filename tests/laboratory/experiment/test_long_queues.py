@@ -262,12 +262,14 @@ def test_admission_sees_the_requested_time_of_each_job(table):
 
 
 @pytest.mark.parametrize(
-    ("rule", "started"), [("False", "ac"), ("node.count('db') > 0", "abc"), ("not node.count('db')", "abc")]
+    ("rule", "started"),
+    [("False", "ac"), ("node.count('db') > node.count('web')", "abc"), ("not node.count('db')", "abc")],
 )
 def test_beside_services_only_a_job_that_is_always_rejected_is_left_out(rule, started, table):
     lines = "from swarmlab.plugin import hookimpl", "@hookimpl"
     plugin = table(*lines, f"def swarmlab_filter(task, node): return task.cpus < 2 or {rule}", name="small.py")
-    workload = table("job,service,arrival,lifetime,cpus", ",db,0,500,1", "a,,0,50,1", "b,,1,50,2", "c,,2,50,1")
+    services = ",db,0,500,1", ",web,0,500,1"
+    workload = table("job,service,arrival,lifetime,cpus", *services, "a,,0,50,1", "b,,1,50,2", "c,,2,50,1")
     jobs = run_workload(workload, "2x8cpu/32GiB", plugins=[plugin], queue="fcfs").jobs
     assert [job.job for job in jobs if job.start_seconds is not None] == [*started]
 

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cache
+from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
@@ -30,8 +31,8 @@ from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: Most services times nodes for which plugins decide on the admission of jobs.
-_MOST_REPLICAS = 20_000
+#: Beside more services than this, plugins do not decide on the admission of jobs.
+_MOST_SERVICES = 100
 
 
 class RejectedTasks(NamedTuple):
@@ -63,22 +64,27 @@ def find_rejected(
     """Return the tasks that are left out, since they can never start.
 
     `specs` has the spec of each kind, `arrives` whether each task arrives within the run. Plugins count only under a
-    queue, which such a job would block. A filter may wait for a service to come or go, so it is tried both ways.
+    queue, which such a job would block. A filter may wait for services, so it is tried with all, none and each one.
     """
     rejected, hooks = _find_oversized(trace, specs, arrives, nodes, Host(host.strategy)), host.hooks
     has_rules = not all(is_shipped(each.function) for each in (*hooks.filters, *hooks.limits, *hooks.affinities))
-    services = list({kind.name: kind for kind in trace.kinds if kind.service}.values())
-    if not (has_rules and hooks.queues and trace.jobs) or len(services) * len(nodes) > _MOST_REPLICAS:
+    services = {kind.name: kind for kind in trace.kinds if kind.service}
+    if not (has_rules and hooks.queues and trace.jobs) or len(services) > _MOST_SERVICES:
         return rejected
-    occupied = (nodes, ()) if services else ((),)
-    views = [empty_view(nodes, _run_services(services, each), host, EPOCH) for each in occupied]
+    choices = dict.fromkeys([tuple(services), (), *((name,) for name in services)])
+
+    @cache
+    def view_with(running: tuple[str, ...]) -> SchedulerView:
+        objects = (_run_service(kind, nodes if name in running else ()) for name, kind in services.items())
+        return empty_view(nodes, chain.from_iterable(objects), host, EPOCH)
+
     known, names = dict[object, bool](), []
     for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
         if arrives[first] and not rejected.mask[first]:
             parts = Counter(trace.kind[first:after].tolist()).items()
             if (key := (*parts, job.user, job.queue, job.priority, job.requested)) not in known:
                 known[key] = all(
-                    any(_is_allowed(job, trace.kinds[kind], specs[kind], count, view) for view in views)
+                    any(_is_allowed(job, trace.kinds[kind], specs[kind], count, view_with(each)) for each in choices)
                     for kind, count in parts
                 )
             if not known[key]:
@@ -90,22 +96,21 @@ def find_rejected(
     return rejected._replace(notes=[*rejected.notes, note])
 
 
-def _run_services(kinds: Sequence[TaskKind], nodes: Sequence[api.Node]) -> Iterator[api.Service | api.Task]:
-    """Yield these services, each with one replica without reservations on each of these nodes."""
-    for kind in kinds:
-        service = api.Service(id=api.ServiceId(kind.name), spec=service_spec(kind, len(nodes)))
-        yield service
-        for slot, node in enumerate(nodes, 1):
-            yield api.Task(
-                id=api.TaskId(f"{kind.name}.{slot}"),
-                spec=replace(service.spec.task, resources=None),
-                service_id=service.id,
-                service_annotations=service.spec.annotations,
-                slot=slot,
-                node_id=node.id,
-                desired_state=api.TaskState.RUNNING,
-                status=api.TaskStatus(state=api.TaskState.RUNNING),
-            )
+def _run_service(kind: TaskKind, nodes: Sequence[api.Node]) -> Iterator[api.Service | api.Task]:
+    """Yield a service, and one replica without reservations on each of these nodes."""
+    service = api.Service(id=api.ServiceId(kind.name), spec=service_spec(kind, len(nodes)))
+    yield service
+    for slot, node in enumerate(nodes, 1):
+        yield api.Task(
+            id=api.TaskId(f"{kind.name}.{slot}"),
+            spec=replace(service.spec.task, resources=None),
+            service_id=service.id,
+            service_annotations=service.spec.annotations,
+            slot=slot,
+            node_id=node.id,
+            desired_state=api.TaskState.RUNNING,
+            status=api.TaskStatus(state=api.TaskState.RUNNING),
+        )
 
 
 def _is_allowed(job: TraceJob, kind: TaskKind, spec: api.TaskSpec, count: int, view: SchedulerView) -> bool:
