@@ -1,4 +1,4 @@
-"""swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters."""
+"""swarmlab is a plugin-based scheduler research framework whose strategies also run real clusters."""
 
 import os
 import sys

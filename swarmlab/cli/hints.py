@@ -27,7 +27,8 @@ class Hint(NamedTuple):
 
 #: Programs whose name may precede a pasted command.
 _PROGRAMS = ("docker", "kubectl", "helm", "swarmlab")
-_NODE = "nodes?|no|workers?|managers?|machines?|hosts?"
+#: Without `worker` and `manager`, which are common names of services.
+_NODE = "nodes?|no|workers|managers|machines?|hosts?"
 _SERVICE = "services?|svc|deployments?|daemonsets?|statefulsets?|replicasets?|ds|sts|rs|apps?|jobs?"
 _TASK = "tasks?|pods?|po|containers?|replicas?"
 _STACK = "stacks?|(docker-)?compose|releases?|namespaces?|ns"
@@ -54,7 +55,7 @@ _STATUS = "status|state?|health"
 _CREATE = "create|new|add|make"
 _UPDATE = "update|edit|patch|set|change|modify|configure"
 _RM = "rm|remove|delete|del|destroy|uninstall"
-_COMPARE = "compare|comparison|a/b|a-b|ab-?test|experiments?|vs|sweep"
+_COMPARE = "compare|comparison|a/b|a-b|ab-?test|experiments?|vs"
 _PREVIEW = "plan|diff|preview|dry-?run|what-?if|predict|forecast"
 _VALIDATE = "validate|lint|verify|check"
 _DRY_RUN = "--(dry.*|no-?op|no-act|preview|what-?if|simulate|plan|diff|check|test(-only)?)"
@@ -81,6 +82,11 @@ HINTS: tuple[Hint, ...] = (
     Hint(f"apply|deploy|up|install|upgrade|create|{_STACK} {_DRY_RUN}", "plan deploy FILE"),
     Hint(f"drain {_DRY_RUN}", "plan drain NODE"),
     Hint(f"scale {_DRY_RUN}", "plan scale SERVICE=N"),
+    Hint(f"{_NODE} {_RM} {_DRY_RUN}", "plan fail-node NODE"),
+    Hint(f"{_REBALANCE} .* {_DRY_RUN}", "rebalance plan"),
+    Hint(f".* {_DRY_RUN}", "`help plan` lists the dry runs"),
+    Hint("run", "service create --name NAME IMAGE"),
+    Hint("wait", f"add --wait to the change, as in `{_DEPLOY} --wait`"),
     Hint("create|replace -f|--filename", _DEPLOY),
     Hint("delete -f|--filename", "stack rm NAME"),
     Hint("config view|.*contexts?", "use `status`; --socket PATH or --kube CONTEXT selects another cluster"),
@@ -141,6 +147,8 @@ HINTS: tuple[Hint, ...] = (
     Hint(f"{_REBALANCE} stop|cancel|abort|disable|off|pause", "rebalance pause"),
     Hint(f"{_REBALANCE} unpause|continue|resume", "rebalance resume"),
     Hint(f"{_REBALANCE} auto|enable|on|watch", _AUTOMATIC),
+    Hint(f"{_SIM}|sweep sweep", "ab --candidate NAME --sweep KEY=1,2"),
+    Hint(f"{_SIM} replay", "use `sim run FILE` for a trace, or `replay FILE` for a recording"),
     Hint(f"{_SIM} {_LS}", "`demo examples` writes scenarios, and `trace generate` lists the workload generators"),
     Hint(f"{_SIM} {_INSPECT}|results?|report|plot", "sim show DIR"),
     Hint(rf"{_SIM} start|play|test|{_VALIDATE}|.*[.:/].*", "sim run FILE"),
@@ -177,7 +185,6 @@ HINTS: tuple[Hint, ...] = (
     Hint("undo|rollback", "service rollback SERVICE"),
     Hint("logs?|tail", "use `service logs SERVICE`, or `events` for the cluster"),
     Hint("history|audit", "use `events` or `service ps SERVICE`"),
-    Hint("wait", f"add --wait to the change, as in `{_DEPLOY} --wait`"),
     Hint("expose|port-forward|ports?|publish", "service update --publish-add PORT SERVICE"),
     Hint("cordon|taint", "node update --availability pause NODE"),
     Hint("uncordon|undrain", "node update --availability active NODE"),
@@ -232,7 +239,7 @@ HINTS: tuple[Hint, ...] = (
     Hint("--grafana|--dashboard", _GRAFANA, "run|attach|daemon"),
     Hint("--auto|--watch|--enable", _AUTOMATIC, "rebalance( apply)?"),
     Hint("--apply|--execute|--now|--force", "rebalance apply", "rebalance( plan)?"),
-    Hint("--(max-moves|limit|budget)", "rebalance set cluster-moves=N", "rebalance.*|attach"),
+    Hint("--(max-moves|limit|budget)", "`rebalance set cluster-moves=N` limits all future plans", "rebalance.*|attach"),
     Hint("-.*", "use `rebalance plan`, then `rebalance apply`", "rebalance"),
     Hint("-.*", "sim run FILE", "sim"),
     Hint("-[fc]|--(compose-)?file", "plan deploy FILE", "plan( deploy)?"),
@@ -298,7 +305,8 @@ HINTS: tuple[Hint, ...] = (
     Hint("-v+|--(verbose|wide|long|details|show-labels)", "-o=wide", ".*"),
     Hint("--ya?ml", "-o=yaml", ".*"),
     Hint("--(output-)?format|--json|--csv", "-o=json", ".*"),
-    Hint("--(kubeconfig|(kube-)?context|k8s|kubernetes)", "--kube", ".*"),
+    Hint("--kubeconfig", "set KUBECONFIG, and add --kube as in `status --kube`", ".*"),
+    Hint("--((kube-)?context|k8s|kubernetes)", "--kube", ".*"),
     Hint("-H|--(host|server|context|url|swarm)", "--docker --socket", ".*"),
     Hint("-[aA]|--all(-namespaces)?", "omit it: the list is complete", ".* (ls|ps|services)|events|top|status"),
     Hint("-n|--namespace", "use `stack services NAME`, or `explain NAMESPACE/NAME --kube`", ".* (ls|ps)|explain"),
@@ -311,13 +319,14 @@ def suggest_command(words: Sequence[str], commands: Sequence[str]) -> str:
     """Return the end of the error message for `words`, which begin with none of `commands`."""
     if words[0] in _PROGRAMS and words[1:]:
         words = words[1:]
-        if same := [command for command in commands if command in (words[0], " ".join(words[:2]))]:
+        same = [command for command in commands if command in (words[0], " ".join(words[:2])) and command != "run"]
+        if same and not any(re.fullmatch(_DRY_RUN, word) for word in words):
             return _to_text(same[0])
     first_words = list(dict.fromkeys(command.partition(" ")[0] for command in commands))
     verbs = [command.partition(" ")[2] for command in commands if command.startswith(f"{words[0]} ")]
     wrong = [word.lower() for word in words[: 2 if verbs else 1]]
-    # kubectl also writes KIND/NAME.
-    context = [re.split("[=/]", word)[0] for word in words]
+    # Later words are names of objects, which may look like nouns. kubectl also writes KIND/NAME.
+    context = [re.split("[=/]", word)[0] for place, word in enumerate(words) if place < 2 or word.startswith("-")]
     for hint in HINTS:
         if not hint.after and _matches(hint, wrong, context):
             return _to_text(hint.advice)
@@ -348,6 +357,8 @@ def suggest_usage(command: str, word: str, flags: Sequence[str]) -> str:
             return f"; use {' or '.join(present)}"
     name, names = word.lstrip("-"), [flag[2:] for flag in flags if flag.startswith("--")]
     near = find_misspelled(name, names) + [one for one in names if name in one.split("-") or name.startswith(f"{one}-")]
+    if word.startswith("--"):
+        near += [one for one in names if one.startswith(name)]
     return did_you_mean([f"--{one}" for one in dict.fromkeys(near)][:4])
 
 

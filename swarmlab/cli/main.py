@@ -22,7 +22,7 @@ from swarmlab.formats.notation.errors import CommandError, UsageError, quote
 _ABOUT = """\
 usage: swarmlab [COMMAND] [flags]
 
-swarmlab is a plugin-based scheduler and simulator whose strategies also run real clusters.
+swarmlab is a plugin-based scheduler research framework whose strategies also run real clusters.
 
   swarmlab --strategy=rebalance    start a local cluster that rebalances when a node rejoins
   swarmlab plugin new mine         create your own strategy, with tests
@@ -200,7 +200,7 @@ def _put_command_first(words: list[str], parser: Parser) -> str:
     """Return a line such as `-o json node ls` in the right order; empty if it has no command after its flags."""
     for place, word in enumerate(words[1:], 1):
         # In `--strategy rebalance`, the word is a value.
-        if word in FIRST_WORDS and words[place - 1] not in parser.flags():
+        if word in FIRST_WORDS and not parser.takes_value(words[place - 1]):
             end = place + (2 if word in GROUPS else 1)
             if " ".join(words[place:end]) in BY_WORDS:
                 reordered = [*words[place:end], *words[:place], *words[end:]]

@@ -133,6 +133,10 @@ class Parser(argparse.ArgumentParser):
             name for action in self._actions if action.help is not argparse.SUPPRESS for name in action.option_strings
         ]
 
+    def takes_value(self, flag: str) -> bool:
+        """Return whether the word after this flag is its value."""
+        return any(flag in action.option_strings and action.nargs != 0 for action in self._actions)
+
     def error(self, message: str) -> NoReturn:
         """Raise the error that argparse would print, with a hint or an example."""
         # argparse reports this argument as missing, although it may be empty.

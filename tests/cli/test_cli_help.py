@@ -39,6 +39,8 @@ def test_each_flag_is_in_a_short_group_and_in_the_reference():
         flags = {flag for flag in parser.flags() if flag.startswith("--")} - {"--help"}
         assert flags <= set(re.findall(r"--[\w-]+", section)), command.words
         assert not PAGE_PATH.search(parser.format_help())
+        assert "--help" not in section
+        assert not re.search(r"(?m)^\S+  +\S", parser.description), "an unindented list is wrapped as one paragraph"
 
 
 def test_usage_shows_optional_and_repeated_arguments():
@@ -51,6 +53,7 @@ def test_each_page_is_a_topic():
     assert len(topics) == len(list(ROOT.glob("docs/**/*.md")))
     assert not topics.keys() & set(FIRST_WORDS)
     listed = run_command(["help"]).out.partition("\nManual")[2].partition("\n\n")[0]
+    assert re.search(r"contents: +manual\n +start: +concepts", listed)
     for topic, page in topics.items():
         assert topic in re.findall(r"[\w-]+", listed)
         assert run_command(["help", topic]).lines[0] == re.search("(?m)^# .*", page.read_text())[0]

@@ -312,7 +312,7 @@ def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
         assert all(880 < max(line.values.values()) <= 900 for line in board.series("Longest open wait"))
         assert board.last("Mean wait so far") == {"fcfs (baseline)": 600, "easy": 300}
         graphs = [title for title, (panel, _) in board.panels.items() if panel["type"] == "timeseries"]
-        assert "Use of cpu" in graphs
+        assert "Allocation of cpu" in graphs
         assert all(any(line.values.values()) for title in graphs for line in board.series(title))
         assert all(cells["Baseline"] for _, cells in ordered_rows(board, "Scorecard")[:6])
 

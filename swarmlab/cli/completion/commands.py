@@ -64,6 +64,10 @@ def candidates(words: list[str]) -> list[str]:
     typed, current = words[:-1], words[-1]
     if current == "=":  # bash splits words at "=", and the cursor is directly after it
         typed, current = words, ""
+    if typed == ["help"]:
+        from swarmlab.cli.help_topics import list_topics
+
+        return sorted(word for word in (*FIRST_WORDS, *list_topics()) if word.startswith(current))
     socket = ""
     for word, following in pairwise([*typed, ""]):
         if word.startswith("--socket"):

@@ -47,7 +47,7 @@ def fail_node_arguments(parser: Parser) -> None:
 def add_node_arguments(parser: Parser) -> None:
     _common(parser)
     parser.value("--count", "N", "number of identical nodes to add (default 1)", positive)
-    parser.value("--like", "NODE", "node to use as a template (default: the first ready node)")
+    parser.value("--like", "NODE", "template node, which the other flags override (default: the first ready node)")
     parser.value("--cpus", "N", "number of CPUs of each new node", cpus)
     parser.value("--memory", "SIZE", "memory of each new node, such as 16g", memory)
     parser.many("--label", "KEY=VALUE", "label of the new nodes, instead of those of --like; may be repeated")

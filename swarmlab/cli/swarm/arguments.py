@@ -44,7 +44,7 @@ def init_arguments(parser: Parser) -> None:
     parser.switch("--force-new-cluster", "recover from a lost quorum, with this manager and its copy of the state")
     parser.many("--default-addr-pool", "CIDR", "address pool for networks; may be repeated (default 10.0.0.0/8)")
     parser.value(
-        "--default-addr-pool-mask-length", "N", "prefix duration of the subnets from the pool (default 24)", count
+        "--default-addr-pool-mask-length", "N", "prefix length of the subnets from the pool (default 24)", count
     )
     parser.value("--data-path-port", "PORT", "UDP port of overlay networks, from 1024 to 49151 (default 4789)", count)
     _add_settings(parser)

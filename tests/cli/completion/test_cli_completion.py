@@ -64,6 +64,7 @@ def names(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("--work", ["--workers"]),
         ("completion ", ["bash", "fish", "zsh"]),
         ("service create ", []),
+        ("help rebalanc", ["rebalance", "rebalancing", "rebalancing-rules"]),
         ("nothing ", []),
         ("service nothing ", []),
     ],

@@ -54,3 +54,8 @@ def test_the_note_names_the_parameter_and_its_moves(source):
 )
 def test_there_is_no_note_without_a_surprise(usage, source, busy_cpus):
     assert "usage=" not in " ".join(plan(usage, source, busy_cpus).notes)
+
+
+def test_a_simulation_does_not_plan_a_second_time(monkeypatch):
+    monkeypatch.setattr(type(Host.load("rebalance").strategy), "with_live_usage", lambda _: pytest.fail("it did"))
+    assert plan("auto", "workload").moves

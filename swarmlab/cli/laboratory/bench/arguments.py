@@ -59,11 +59,12 @@ def pages_arguments(parser: Parser) -> None:
 
 
 def decisions_arguments(parser: Parser) -> None:
-    """A scheduler in a manager's process places one task at a time. Its latency is measured in alternating cases:
+    """A scheduler in a manager's process places one task at a time. Its latency is measured in alternating cases.
 
-    alone     without clients
-    requests  while clients send requests to a published port
-    docker    while Docker API clients follow the cluster's events, and a log of one line per second for each service
+    cases:
+      alone     without clients
+      requests  while clients send requests to a published port
+      docker    while Docker API clients follow the cluster's events, and a log of one line per second per service
     """
     _add_synthetic_cluster(parser, services=200)
     parser.value("--rate", "N", "requests per second (default 1000)", positive)
@@ -264,9 +265,10 @@ def add_challenge(parser: Parser) -> None:
 def shadow_arguments(parser: Parser) -> None:
     """A manager places one new service at a time, alternately with and without shadow strategies.
 
-    latency    time from the request until all tasks of the service are assigned
-    cpu_ms     CPU time of the manager's process per service
-    cpu_share  relative increase in cpu_ms
+    results:
+      latency    time from the request until all tasks of the service are assigned
+      cpu_ms     CPU time of the manager's process per service
+      cpu_share  relative increase in cpu_ms
     """
     parser.value("--nodes", "N", "number of nodes (default 1000)", positive)
     parser.value("--decisions", "N", "number of services in each measurement (default 300)", positive)
