@@ -39,13 +39,17 @@ def test_each_flag_is_in_a_short_group_and_in_the_reference():
         flags = {flag for flag in parser.flags() if flag.startswith("--")} - {"--help"}
         assert flags <= set(re.findall(r"--[\w-]+", section)), command.words
         assert not PAGE_PATH.search(parser.format_help())
-        assert "--help" not in section
+        assert "-h, --help" not in parser.format_help()
         assert not re.search(r"(?m)^\S+  +\S", parser.description), "an unindented list is wrapped as one paragraph"
 
 
 def test_usage_shows_optional_and_repeated_arguments():
     assert run_command(["help", "sim", "run"]).lines[0].endswith(" [WORKLOAD]")
     assert run_command(["node", "help", "rm"]).lines[0].endswith(" NODE...")
+
+
+def test_help_on_help_is_no_topic():
+    assert run_command(["help", "--help"]).out.startswith("usage: swarmlab")
 
 
 def test_each_page_is_a_topic():

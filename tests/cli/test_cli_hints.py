@@ -35,6 +35,7 @@ GUESSES = {
     "rebalance run --dry-run": "use 'swarmlab rebalance plan'",
     "sim sweep": "--sweep",
     "sim run --sc x": '"--scenario"',
+    "sim run --plugin-directory x": '"--plugin"',
     "viol": '"violations"',
     "xyzzy": "the commands are: ab, ",
     "node --fly": "the subcommands are: ls, ",
