@@ -8,7 +8,7 @@ from .score_columns import build_scores
 
 
 class Balanced(Strategy):
-    """Prefers nodes whose used shares of CPU and memory are closest to each other with the task in place.
+    """Prefers nodes whose CPU and memory allocation would be most balanced after placement.
 
     score = 1 - |used(cpu) - used(memory)|. So no node runs out of one resource while much of the other is idle. With
     `free_weight` above 0 the mean of the free shares is added, and the sum divided by 1 + `free_weight`. Kubernetes

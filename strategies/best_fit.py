@@ -48,7 +48,7 @@ class _Weights(NamedTuple):
 
 
 class BestFit(Strategy):
-    """Prefers nodes with the least free resources with the task in place, relative to the largest node.
+    """Prefers nodes with the least free capacity after placement, relative to the largest node.
 
     score = 1 - sum over resources r of weight(r) x (free(r) - need(r)) / (largest total of r), over the sum of the
     weights. The resources are CPU, memory, the generic kinds that the group requests, and every device family in the
@@ -62,7 +62,8 @@ class BestFit(Strategy):
         cpu_weight: Weight of CPU, >= 0.
         memory_weight: Weight of memory, >= 0.
         generic_weight: Weight of each generic resource or device family, >= 0.
-        steps: 100 rounds scores down to hundredths, as the published experiments do; 0 does not round.
+        steps: 100 rounds scores down to hundredths, as the published experiments do, and the lower id wins a tie.
+            0 does not round.
     """
 
     name = "best-fit"

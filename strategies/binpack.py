@@ -31,7 +31,7 @@ def sort_keys(group: Group, view: ClusterView) -> SortKeys:
 
 
 class BinPack(Strategy):
-    """Fills the fullest node that fits, so that whole nodes stay free."""
+    """Packs tasks onto the fullest node where they fit, to keep other nodes empty."""
 
     name = "binpack"
     aim = "pack"

@@ -24,7 +24,8 @@ class DotProduct(Strategy):
         largest: Prefer the largest product; else the smallest.
         scale: "node": divide amounts by the node's own totals; "largest": by those of the largest node.
         memory: Include memory.
-        steps: 100 rounds scores down to hundredths, as the published experiments do; 0 does not round.
+        steps: 100 rounds scores down to hundredths, as the published experiments do, and the lower id wins a tie.
+            0 does not round.
     """
 
     name = "dotproduct"

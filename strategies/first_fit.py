@@ -6,7 +6,7 @@ from swarmlab.plugin import FAILURES, SECOND, ClusterView, Floats, Group, Ints, 
 
 
 class FirstFit(Strategy):
-    """Prefers the node that has been in use for longest, by the age of its oldest task; empty nodes come last.
+    """Prefers the node with the oldest task, and uses empty nodes last.
 
     The lower id wins a tie. Nodes where this kind of task failed five times in five minutes come after all others.
 

@@ -8,7 +8,7 @@ from .score_columns import build_scores, check_weights
 
 
 class LeastAllocated(Strategy):
-    """Prefers nodes with the largest free share of CPU and memory with the task in place.
+    """Prefers nodes with the largest share of unreserved CPU and memory after placement.
 
     score = sum over resources r of weight(r) x (free(r) - need(r)) / total(r), over the sum of the weights. The
     resources are CPU, memory, and the generic kinds that the group requests. A resource that a node does not have

@@ -8,7 +8,7 @@ from swarmlab.plugin import ClusterView, Group, Ints, Placement, Plan, Strategy,
 
 
 class Random(Strategy):
-    """Places each task on a random node with room, all equally likely; seeded by the run."""
+    """Places each task on a uniformly random node with enough free capacity, using the run's seed."""
 
     name = "random"
     aim = "none"

@@ -32,7 +32,7 @@ class _NodeCycle:
 
 
 class RoundRobin(Strategy):
-    """Gives each task to the next node with free capacity, in a cycle through the node ids."""
+    """Cycles through the nodes in id order, placing each task on the next one with free capacity."""
 
     name = "round-robin"
     aim = "spread"

@@ -8,7 +8,7 @@ from .score_columns import build_scores
 
 
 class UsageAware(Strategy):
-    """Prefers nodes with the largest unused share of CPU and memory, as measured, with the task in place.
+    """Prefers nodes with the lowest measured CPU and memory utilization, counting the new task.
 
     score = 1 - max over CPU and memory of (use + need) / total. `use` is a percentile of the samples in a window, plus
     an estimate for each task that is newer than the latest sample, so that a burst of tasks does not go to one node.

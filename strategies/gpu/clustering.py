@@ -19,7 +19,7 @@ class _ServiceState(NamedTuple):
 
 
 class GpuClustering(Strategy):
-    """Prefers nodes that run only tasks of the same class, then mixed ones, then idle ones.
+    """Groups tasks by GPU request: prefers nodes with only the same class of task, then mixed, then idle nodes.
 
     A class is a number of devices: a share of one, one, two and so on. score, in hundredths: 75 if only tasks of this
     class run, 50 if others run too, 25 if no task with devices runs, 0 if only other classes run. Up to 25 are added

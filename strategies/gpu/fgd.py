@@ -71,7 +71,7 @@ class _GrowthCache(NamedTuple):
 
 
 class Fgd(TypicalTaskStrategy):
-    """Prefers nodes where fragmentation grows least: the idle part of devices that typical tasks cannot use.
+    """Minimizes the growth of GPU fragmentation, the idle capacity that typical tasks cannot use.
 
     score = 1 / (1 + exp((F(after) - F(before)) / 1000)). F is the expected idle part of the node's devices, in
     thousandths of a device, that a random typical task cannot use (`TypicalWorkload`). A task that takes a share of a

@@ -23,7 +23,7 @@ SCORE_STEPS = 10**12
 
 
 class FgdEvolved(Fgd):
-    """Prefers the place with the highest weighted sum of twelve features, of which the first is the measure of `fgd`.
+    """Scores placements by a weighted sum of twelve features, including the fragmentation metric of `fgd`.
 
     An evolutionary search found the weights, for the machines of openb and a full cluster. The rule refuses tasks with
     several devices earlier than `fgd`. For a real cluster, `offers` is the better choice.

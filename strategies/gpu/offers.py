@@ -337,7 +337,7 @@ class NodeOffers:
 
 
 class OffersStrategy(TypicalTaskStrategy):
-    """Prefers the node and the device where a task costs the typical tasks the least room. For shared GPUs.
+    """Places tasks on shared GPUs so that the most capacity remains usable for typical tasks.
 
     The cost of a place has three parts:
 

@@ -8,7 +8,7 @@ from ..score_columns import build_scores
 
 
 class GpuPacking(Strategy):
-    """Prefers the fullest device in use that fits, then idle devices of a node in use, then idle nodes.
+    """Packs tasks onto the fullest GPU where they fit, then idle GPUs of active nodes, then idle nodes.
 
     score, in hundredths: on a device in use, 100 - (free thousandths) / 100, at least 50; on k idle devices of a node
     in use, 50 - k, at least 33; on a node whose m devices are all idle, 33 - m, at least m. Tasks without devices score

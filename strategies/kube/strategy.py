@@ -58,7 +58,7 @@ class _LastStep(NamedTuple):
 
 
 class Kube(Strategy):
-    """Chooses the nodes that kube-scheduler would, with the plugins, weights and integers of its default profile.
+    """Reproduces kube-scheduler, with the plugins, weights and integer scores of its default profile.
 
     total = 3 x TaintToleration + 2 x (NodeAffinity + PodTopologySpread + InterPodAffinity) + NodeResourcesFit +
     NodeResourcesBalancedAllocation + ImageLocality, each from 0 to 100. Tasks are placed one by one. Of several best

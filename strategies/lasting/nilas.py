@@ -13,7 +13,7 @@ STEPS = 3600 * np.array([0, 0.5, 1, 1.5, 2, 3, 4, 6, 12, 24, 168])
 
 
 class Nilas(Strategy):
-    """Prefers nodes whose expected end the task delays least, in steps from 30 minutes on; then as `best-fit`.
+    """Prefers nodes whose expected busy time grows least, in buckets from 30 minutes up; `best-fit` breaks ties.
 
     A node ends with its last task. The remaining run time of each task is estimated again for each decision, from its
     age, by the forecast of `lasting`. Nodes where this kind of task failed five times in five minutes come last.

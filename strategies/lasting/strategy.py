@@ -39,7 +39,7 @@ MOST_MOVES = 4
 
 
 class Lasting(Strategy):
-    """Fills the nodes that stay in use anyway, and lets the rest run empty.
+    """Packs tasks onto the nodes that are expected to stay busy, so that the others become empty.
 
     A node costs the share of the task's expected run time in which it would be empty without the task, divided by the
     tasks of the group that it takes, plus `fit` x the share of its resources that stays free. The forecast comes from
@@ -180,7 +180,7 @@ def _share_alone(running: Floats, empty: Floats, added: Floats) -> Floats:
 
 
 class LastingMoves(Lasting):
-    """Places as `lasting`, and moves the last tasks of a node to nodes that stay in use.
+    """Places tasks like `lasting`, and moves tasks from nearly empty nodes to nodes that will stay busy.
 
     It empties a node with at most four tasks if all of them may move, and that saves enough of the time in which nodes
     are in use. A task moves at most once a day; tasks of services with spread preferences stay.

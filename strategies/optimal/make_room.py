@@ -33,7 +33,7 @@ class _RoomPlan(NamedTuple):
 
 
 class MakeRoom(Spread):
-    """Moves the fewest running tasks after which waiting tasks fit, and places tasks as `spread` does.
+    """Places tasks like `spread`, and moves as few running tasks as possible to make pending tasks fit.
 
     `swarmlab rebalance make-room SERVICE` and the rebalancer's setting `make-room` use it. It first searches for each
     waiting task the node that needs the fewest moves. Where fewer moves may be enough for all of them together,

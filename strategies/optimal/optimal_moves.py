@@ -38,7 +38,7 @@ class _LiveSearch(NamedTuple):
 
 
 class OptimalMoves(Optimal):
-    """Places tasks as `optimal` does, and moves running tasks if the gain is worth the price.
+    """Places tasks like `optimal`, and moves running tasks when the gain outweighs the cost of the moves.
 
     Placing and moving have the same goals. The objective is the cost from plugins with `swarmlab_cost`. Without one, it
     is `spread` of `optimal`, but tasks count by their sizes. Scores and weighted terms are added to it, and `price` for

@@ -87,7 +87,7 @@ class _WaitingBatch(NamedTuple):
 
 
 class Optimal(Strategy):
-    """Plans the whole batch together, never worse than a greedy plan, and proves how good the plan is.
+    """Optimizes each batch as a whole, is never worse than greedy placement, and reports the optimality gap.
 
     It minimises several goals in order, each without harm to earlier ones: unplaced tasks, from the highest priority
     down; tasks on nodes where their kind failed five times in five minutes; unevenness over the branches of spread

@@ -35,7 +35,7 @@ USAGE_SOURCES = {"auto": ("workload",), "on": ("workload", "workers", "plugin"),
 
 
 class Rebalance(Spread):
-    """Spreads each service and the nodes' loads, and on a trigger levels them again with the fewest moves.
+    """Spreads services and load across nodes, and restores the balance with as few moves as possible.
 
     It places tasks as `spread` does, except that the load of 4 breaks ties before the number of tasks.
 

@@ -173,7 +173,7 @@ class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstan
 
     @abstractmethod
     def preempt(self, job: QueuedJob) -> None:
-        """Stop a running job, and requeue it behind the others with its progress. Other jobs are ignored."""
+        """Stop a job and requeue it behind the others, keeping its progress. A job that is not running is ignored."""
 
     @abstractmethod
     def resize(self, job: QueuedJob, size: int, on: NodeChoice | None = None) -> bool:

@@ -266,23 +266,23 @@ def _difference(first: Sequence[str], second: Sequence[str], what: str) -> str:
 
 #: The checks of `plugin check`, as {name: (condition, function)}. A check of all clusters together has no function.
 CHECKS: dict[str, tuple[str, ClusterCheck | None]] = {
-    "contract": ("no call raises, results have the right types and ranges, and plans fit", _contract),
-    "scores": ("scores are finite and in their range", _scores),
+    "contract": ("hooks raise no exceptions, return valid results, and make plans that fit", _contract),
+    "scores": ("scores are finite and within the allowed range", _scores),
     "no-overcommit": (
-        "no node gets tasks that exceed its resources",
+        "reservations never exceed a node's capacity",
         partial(_find_objection, NodeAccounting.shortage),
     ),
     "filters-respected": (
-        "no task is on a node that a filter refuses",
+        "no task is placed on a node that a filter rejected",
         partial(_find_objection, NodeAccounting.filter_objection),
     ),
-    "all-placed": ("no task stays pending that fits on a node", _all_placed),
+    "all-placed": ("every task that fits on a node is placed", _all_placed),
     "deterministic": ("the same seed gives the same decisions", _deterministic),
-    "hash-seed": ("the same seed gives the same decisions under another PYTHONHASHSEED", None),
-    "plan-is-apply": ("applying a plan has the result that the view predicted", _plan_is_apply),
-    "shortcuts": ("the calls that the host leaves out would change nothing", _shortcuts),
+    "hash-seed": ("the same seed gives the same decisions with a different PYTHONHASHSEED", None),
+    "plan-is-apply": ("applying a plan produces the predicted cluster state", _plan_is_apply),
+    "shortcuts": ("results are the same when swarmlab caches or skips plugin calls", _shortcuts),
     "moves-fit": ("all tasks fit after the moves", partial(_check_proposers, _moves_fit)),
-    "calm": ("repeated plans for the same load come to an end", partial(_check_proposers, _calm)),
-    "moves-planned": ("the rebalancer gets valid moves, also on clusters with hard affinity", _moves_planned),
-    UNUSUAL: ("no call fails on an unusual cluster, such as one without tasks", None),
+    "calm": ("rebalancing converges when the load is constant", partial(_check_proposers, _calm)),
+    "moves-planned": ("proposed moves are valid, including under hard affinity rules", _moves_planned),
+    UNUSUAL: ("hooks handle edge cases, such as a cluster without tasks", None),
 }

@@ -26,10 +26,10 @@ from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
 
 #: {name: what holds for a queue that passes}
 JOB_CHECKS = {
-    "jobs-contract": "no call raises an exception or returns something invalid",
-    "jobs-end": "each job ends within two days, on a cluster that needs minutes for all",
+    "jobs-contract": "hooks raise no exceptions and return valid results",
+    "jobs-end": "a workload that needs only minutes finishes within two simulated days",
     "jobs-deterministic": "the same jobs start and end at the same times in a second run",
-    "jobs-hash-seed": "the same jobs start and end at the same times under another PYTHONHASHSEED",
+    "jobs-hash-seed": "the same jobs start and end at the same times with a different PYTHONHASHSEED",
 }
 _BOOT_TIMES = ("2m", "10s", "0s")
 _HORIZON = api.Duration(48 * api.HOUR)

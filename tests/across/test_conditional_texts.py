@@ -57,7 +57,7 @@ def test_a_request_for_gpus_without_a_kind_takes_any():
 
 
 def test_one_task_waits():
-    assert next(_steps([SlotChange(at=0, slot="web.1")], 1))[1].say == "0 tasks on 0 nodes, 1 waits."
+    assert next(_steps([SlotChange(at=0, slot="web.1")], 1))[1].say == "0 tasks on 0 nodes, 1 pending."
 
 
 def test_a_table_prints_only_its_first_nodes():

@@ -19,7 +19,7 @@ def test_a_job_of_four_gpus(swarm):
     cluster.type("service create --name job --generic-resource gpu=4 nginx")
     assert cluster.running("job") == {}
     plan = cluster.type("rebalance make-room job")
-    assert "2 moves make room for the waiting task; fewer are not enough" in plan
+    assert "2 moves make room for the pending task; this is the minimum" in plan
     assert sorted(cluster.running("web").values()) == [6, 7, 7]
     cluster.type("rebalance make-room job --apply")
     assert sum(cluster.running("job").values()) == 1

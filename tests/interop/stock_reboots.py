@@ -84,7 +84,7 @@ def settings_and_a_pause_survive_reboots(stage: Stage) -> None:
         swarm.return_power(last)
         until(lambda: len(list_tasks()) == 9, what="all tasks run")
     steps.checked(last not in list_tasks().values(), f"{last} stays empty during the pause")
-    stage.says(stage.swarmlab("rebalance", "status"), "nodes go and return in turn")
+    stage.says(stage.swarmlab("rebalance", "status"), "nodes are restarting in turn")
     stage.says(stage.swarmlab("rebalance", "resume", "--holder", "patching"), "resumed")
     # Automatic moves of single replicas leave a difference of two tasks.
     until(lambda: Counter(list_tasks().values())[last] >= 2, 4 * PATIENCE_SECONDS, f"{last} is refilled")

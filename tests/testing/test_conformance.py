@@ -98,7 +98,7 @@ def test_a_breach_that_is_meant_is_allowed() -> None:
     report = conformance(f"{BROKEN}:Lazy", cases=5, allow=["all-placed"], checks=["contract", "all-placed", "calm"])
     assert report.passed
     assert [result.check for result in report.results if result.broken] == ["all-placed"]
-    assert "allowed  all-placed: no task stays pending that fits on a node" in str(report)
+    assert "allowed  all-placed: every task that fits on a node is placed" in str(report)
 
 
 def test_an_exception_is_shown_once(tmp_path: Path) -> None:

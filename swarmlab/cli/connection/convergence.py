@@ -212,7 +212,7 @@ async def service_converged(
     gone = await _down_nodes(client) if leaving else frozenset()
     leaving = [task for task in leaving if task.node_id not in gone]
     serving = {place_of(task) for task in everything if _runs(task) and task.node_id}
-    text = f"{name}: {max(len(alive), min(len(serving), wanted))} of {wanted} tasks run"
+    text = f"{name}: {max(len(alive), min(len(serving), wanted))} of {wanted} tasks running"
     if len(alive) < min(len(serving), wanted):
         text += f", {len(alive)} of them updated"
     unproven = [task for task in alive if _age(task.status.timestamp) < _STABLE]
@@ -359,7 +359,7 @@ async def cluster_converged(client: Client, apart: frozenset[api.ServiceId] = fr
         if not found.done:
             behind.append(found.text)
             late += found.delayed_tasks
-    return ConvergenceStatus(not behind, "; ".join(behind) or "all tasks run", tuple(late))
+    return ConvergenceStatus(not behind, "; ".join(behind) or "all tasks are running", tuple(late))
 
 
 async def services_removed(client: Client, service_ids: Sequence[str], names: Sequence[str]) -> ConvergenceStatus:

@@ -442,7 +442,7 @@ def _waiting(facts: ClusterFacts) -> CheckResult:
     return [
         problem(
             f"{count_text(len(tasks), 'task')} pending for more than a minute: {reason}",
-            f"'swarmlab explain {slot_name(tasks[0])}' shows the nearest fixes",
+            f"'swarmlab explain {slot_name(tasks[0])}' suggests fixes",
         )
         for reason, tasks in sorted(reasons.items(), key=lambda item: (-len(item[1]), item[0]))
     ] or "none is pending for more than a minute"

@@ -192,13 +192,13 @@ def explanation_text(
     mark = {"forbidden": "31", "throttled": "33", "pending": "33", "placed": "32", "ended": "2"}
     code = mark.get(explanation.verdict, "0")
     verdict = f"\033[{code}m{explanation.verdict}\033[0m" if colour else explanation.verdict
-    state = f"{explanation.state.name.lower()}, wanted {explanation.desired_state.name.lower()}"
+    state = f"{explanation.state.name.lower()}, desired state {explanation.desired_state.name.lower()}"
     lines = [f"{name} {explanation.task_id}: {verdict} ({state})", f"  {explanation.summary}"]
     if explanation.shortages:
         lines.append("  refused by:")
         lines += _aligned([(one.nodes, f"{one.filter}: {one.text}") for one in explanation.shortages])
     if explanation.suggestions:
-        lines.append("  nearest fixes:")
+        lines.append("  suggested fixes:")
         lines += [f"    {text}" for text in explanation.suggestions]
     if len(explanation.refused) > 1 or any(len(one.filters) > 1 for one in explanation.refused):
         lines += _refused_lines(explanation.refused)

@@ -109,7 +109,7 @@ def print_link(run: "RunSeries", output: str) -> None:
     start, end = run.time_range
     dashboard = JOB_DASHBOARD if run.has_jobs else DASHBOARD
     link = f"{dashboard}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
-    for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {_find_home() / COMPOSE_FILE} up"):
+    for line in (f"Grafana: {link}", f"If it is not running: docker compose -f {_find_home() / COMPOSE_FILE} up"):
         print_line(line, error=output not in ("table", "wide"))
 
 

@@ -93,7 +93,7 @@ async def apply(options: argparse.Namespace) -> int:
 
 
 async def make_room(options: argparse.Namespace) -> int:
-    """Show which tasks have to move so that waiting ones fit; with --apply, move them."""
+    """Show which tasks have to move so that pending ones fit; with --apply, move them."""
     if should_wait(options) and not options.apply:
         raise UsageError("--wait needs --apply")
     async with connect(options) as client:
@@ -112,9 +112,9 @@ async def make_room(options: argparse.Namespace) -> int:
         summary = f"no task of {name} is pending for lack of capacity"
     elif found.moves:
         some = f"{waiting - missing} of {waiting}" if missing else f"all {waiting}"
-        fit = f"{some} waiting tasks" if waiting > 1 else "the waiting task"
+        fit = f"{some} pending tasks" if waiting > 1 else "the pending task"
         fewest = found.lower_bound
-        proof = "fewer are not enough" if fewest == len(found.moves) else f"{fewest} or more are needed"
+        proof = "this is the minimum" if fewest == len(found.moves) else f"{fewest} or more are needed"
         verb = "makes" if len(found.moves) == 1 else "make"
         summary = f"{count_text(len(found.moves), 'move')} {verb} room for {fit}; {proof}"
         summary += f"\nno capacity for the others: {_why_no_room(found)}" if missing else ""
@@ -604,7 +604,7 @@ def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) 
         rows["not repeated"] = ", ".join(ways)
     if found.turns_end is not None:
         until = format_instant(found.turns_end)[:19]
-        rows["waiting"] = f"single replicas until {until}Z, since nodes go and return in turn"
+        rows["waiting"] = f"single replicas until {until}Z, because nodes are restarting in turn"
     if found.storage_error:
         rows["warning"] = f"{_NOT_SHARED}: {found.storage_error}"
     if found.advice:

@@ -246,8 +246,8 @@ def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[lis
     commands, needs = _write_attach([], live)
     if live.places and not live.is_predicted:
         needs.append(
-            f"Docker still places new tasks, so the part of the gain that {arm.label} owes to that is lost; "
-            f"--platform {DOCKER.name} predicts the rest."
+            f"Docker still places new tasks, so you get only the gain from the moves of {arm.label}; "
+            f"--platform {DOCKER.name} predicts that gain."
         )
     if live.needs_samples:
         needs.append(_PROMETHEUS.format("cAdvisor"))

@@ -152,7 +152,7 @@ def describe_waits(pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence
     ]
     example = max((wait for wait in waits[side] if _without_counts(wait) == cause), key=lambda wait: wait.seconds)
     where = f"{'longer ' if totals[1 - side] else ''}under {names[side]}" if is_longer else "in both arms"
-    return f"Tasks of {_list_names(longest)} wait {where}, mostly for this cause: {example.text}."
+    return f"Tasks of {_list_names(longest)} are pending {where}; the main cause is: {example.text}."
 
 
 def describe_overload(

@@ -230,9 +230,8 @@ def describe_possible_loss(comparison: Comparison) -> str:
     name, info = describe_metric(effect.metric, is_own=effect.is_own), metric_info(effect.metric, is_own=effect.is_own)
     if amount is None:
         return f"Too few seeds differ to bound the loss; so far, {describe_change(effect)}."
-    size = (
-        f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{info.unit}"
-    )
+    unit = " percentage points" if info.unit == " %" else info.unit
+    size = f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{unit}"
     unbounded = [describe_metric(one.metric, is_own=one.is_own) for one, _, end in ends if end is None]
     rest = f" Too few seeds differ to bound {join_texts(unbounded)}." if unbounded else ""
     return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"

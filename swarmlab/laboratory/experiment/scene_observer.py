@@ -164,7 +164,7 @@ class _WorkloadRecording:
         title = f"{count_of(len(slots), 'task')} {verb} {count_of(len(scene.nodes), 'node')} in {span}."
         says = [saying for _, saying in steps]
         if not _has_start(changes):
-            says.insert(0, Saying(at=0.0, say="No tasks run."))
+            says.insert(0, Saying(at=0.0, say="No tasks running."))
         return replace(
             scene,
             beats=(replace(first, say=title), *events),
@@ -222,5 +222,5 @@ def _steps(changes: Sequence[SlotChange], width: float) -> Iterator[tuple[list[S
         text = f"{count_of(len(places) - waiting, 'task')} on {count_of(len(used), 'node')}"
         # Tasks that leave make room for those that come.
         news.sort(key=lambda found: not found.gone)
-        text += f", {waiting} wait{'s' if waiting == 1 else ''}" if waiting else ""
-        yield news, Saying(at=at, say=f"{text}." if places else "No tasks run.")
+        text += f", {waiting} pending" if waiting else ""
+        yield news, Saying(at=at, say=f"{text}." if places else "No tasks running.")

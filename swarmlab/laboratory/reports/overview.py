@@ -336,6 +336,7 @@ def list_notes(report: TrialReport) -> list[str]:
             reader_notes(report, is_short=True), key=lambda note: AT_THE_START not in note and AT_THE_END not in note
         ),
         *of_each(_explain_verdict),
+        *of_each(_explain_unplaced),
     ]
     return list(dict.fromkeys(note.replace("?.", "?") for note in notes))
 
@@ -350,3 +351,10 @@ def _explain_verdict(comparison: Comparison) -> Iterator[str]:
     if aim is not None and (aim.unusable or (aim.source == "assumed" and not comparison.warnings)):
         is_content = comparison.verdict == BETTER
         yield comparison.aim_summary.removesuffix(comparison.suggestion if is_content else "").rstrip()
+
+
+def _explain_unplaced(comparison: Comparison) -> Iterator[str]:
+    """Yield why tasks are pending if some never got a node in either arm, unless the verdict's explanation has it."""
+    has_unplaced = any(one.metric == "unplaced" and one.baseline and one.candidate for one in comparison.effects)
+    if has_unplaced and comparison.wait_cause not in _explain_verdict(comparison):
+        yield comparison.wait_cause

@@ -89,7 +89,7 @@ def format_gate_figure(figure: GateFigure) -> str:
 
 
 def _format_rare(effect: MetricChange) -> str:
-    return f" (from {count_of(effect.rare_seeds, 'seed')})" if effect.rare_seeds else ""
+    return f" (differs at {count_of(effect.rare_seeds, 'seed')})" if effect.rare_seeds else ""
 
 
 def _format_ends(low: float | None, high: float | None, formatted: Callable[[float], str]) -> str:

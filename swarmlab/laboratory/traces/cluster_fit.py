@@ -68,7 +68,7 @@ def _with_manager(trace: Trace, report: SkippedRows) -> Trace:
     report.note(
         f"{join_names(machines[place].name for place in managers)} "
         f"{'are the managers' if managers[1:] else 'is the manager'} that {trace.kinds[kinds[0]].name} needs; "
-        f"the label {ROLE}=manager chooses others"
+        f"to choose the managers yourself, label them {ROLE}=manager"
     )
     return replace(trace, machines=tuple(machines))
 

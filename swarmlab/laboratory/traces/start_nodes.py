@@ -166,7 +166,7 @@ def _find_machines(trace: Trace, start: TraceStart, report: SkippedRows) -> list
         for node, place in _guess_machines(trace, unmatched, free).items():
             places[node] = place
         pairs = join_names(f"{start.names[node]} is {machines[places[node]]}" for node in unmatched)
-        report.note(f"No machine has the name of these nodes, so {pairs}; the setting ?machine= chooses others")
+        report.note(f"No machine has the name of these nodes, so {pairs}; set ?machine= to change this mapping")
     return places
 
 

@@ -466,8 +466,8 @@ def check_rebalance_strategy(rebalancing: Strategy, placing: Strategy) -> None:
         raise api.PluginError(
             rebalancing.name,
             "",
-            f"its objective is to {rebalancing.aim} tasks, and {placing.name}, which places them, aims to "
-            f"{placing.aim} them: each would undo what the other does",
+            f"it {rebalancing.aim}s tasks, but the placement strategy {placing.name} "
+            f"{placing.aim}s them; use strategies with the same objective for placement and rebalancing",
         )
 
 

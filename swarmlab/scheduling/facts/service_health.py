@@ -146,7 +146,7 @@ def _server_problems(service: api.Service, by_place: _Slots, lost: Collection[ap
         return ()
     running = sum(any(_serves(task, lost) for task in found) for found in by_place.values())
     text = (
-        f"{running} of {total} tasks run; {slot_name(ended[0])} has ended with exit code 0 and is not restarted, "
+        f"{running} of {total} tasks running; {slot_name(ended[0])} has ended with exit code 0 and is not restarted, "
         "although the service publishes a port"
     )
     remedy = f"'swarmlab service update --restart-condition any --restart-max-attempts 0 {name}' keeps it running"
@@ -184,24 +184,24 @@ def _task_problems(
         if has_limit and any(all(task.desired_state > api.TaskState.COMPLETE for task in slot) for slot in broken):
             remedy += f"; its restarts are used up: 'swarmlab service update --force {name}' replaces all of its tasks"
         remedy = f"'{logs_command(failed)}' shows the cause" if is_pod(failed) else remedy
-        how = "its tasks fail again and again" if looping else "tasks failed"
-        count = "" if mode.is_job else f"{len(running)} of {total} tasks run; "
+        how = "its tasks fail repeatedly" if looping else "tasks failed"
+        count = "" if mode.is_job else f"{len(running)} of {total} tasks running; "
         text = f"{count}{how}, last {slot_name(failed)}: {_end(failed)}"
         return [ServiceProblem(name, text, remedy, failed=tuple(failures))]
     ending = [found for found in wanted.values() if _ends_repeatedly(found, now, (api.TaskState.COMPLETE,))]
     if ending and not mode.is_job:
-        text = f"{len(running)} of {total} tasks run; its programs end again and again, with exit code 0"
+        text = f"{len(running)} of {total} tasks running; its tasks exit repeatedly with code 0"
         remedy = "a service needs a program that keeps running; '--mode replicated-job' runs one that ends"
         return [ServiceProblem(name, text, remedy, severe=False)]
     if late and len(running) < total and (missing or len(wanted) < total):
         first = missing[0][0] if missing else None
         if first is not None and first.node_id in lost:
-            text = f"{len(running)} of {total} tasks run; {slot_name(first)} is on a node that is not ready"
+            text = f"{len(running)} of {total} tasks running; {slot_name(first)} is on a node that is not ready"
             return [ServiceProblem(name, text, f"'swarmlab service ps {name}' shows the node", waits=True)]
         state = "" if first is None else f"; {slot_name(first)} is {first.status.state.name.lower()}"
         state += f": {first.status.err}" if first is not None and first.status.err else ""
         remedy = f"'swarmlab explain {name}' shows the cause"
-        return [ServiceProblem(name, f"{len(running)} of {total} tasks run{state}", remedy, waits=True)]
+        return [ServiceProblem(name, f"{len(running)} of {total} tasks running{state}", remedy, waits=True)]
     return ()
 
 

@@ -261,7 +261,7 @@ def _scope(view: Snapshot, order: api.RebalanceOrder) -> PlanScope:
     has_other_aim = services or nodes or order.repair or order.room_for or order.strategy not in ("", api.EMPTY_NODES)
     if bool(empty) + order.spare + bool(has_other_aim) > 1:
         raise api.InvalidSpec(
-            "an order with empty or spare has a further objective, wanted: only allow and shared beside it"
+            "empty and spare cannot be combined with each other, or with any option except allow and shared"
         )
     return PlanScope(services, nodes, order.repair, order.room_for, order.allow, order.shared, empty, order.spare)
 

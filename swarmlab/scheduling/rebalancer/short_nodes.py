@@ -71,7 +71,7 @@ def find_shares(nodes: NodeTable) -> Counts:
 
 def format_state(names: Sequence[str], has: int, share: int) -> str:
     """Return that these nodes stay short, with all their tasks and their whole share."""
-    state = f"at {has} of about {share} tasks" if has else "empty"
+    state = f"underloaded with {api.count_of(has, 'task')} instead of about {share}" if has else "empty"
     return f"{format_names(names)} stay{'s' if len(names) == 1 else ''} {state}"
 
 
@@ -185,7 +185,7 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
     if images := sorted({each.image for each in unread if each is not None}):
         risks.append("moved tasks lose the data of any volume that an unreadable image declares")
         safer.append(f"in place of {UNKNOWN_IMAGE}, run docker pull on the manager for {format_names(images, 3)}")
-    effect = f" would bring {api.count_of(gain, 'task')}" + (f", but {' and '.join(risks)}" if risks else "")
+    effect = f" would move {api.count_of(gain, 'task')} there" + (f", but {' and '.join(risks)}" if risks else "")
     return command, f"{effect} ({', and '.join(safer)})" if safer else effect
 
 

@@ -94,7 +94,7 @@ def test_pods_that_a_quota_prevents_count_as_wanted():
     harness.run(10)
     [service] = core.view.services()
     found, lacking = core.explain_service(service.id), core.with_pod_facts(api.KubernetesStatus()).lacking
-    assert (found.running, found.wanted, found.summary[:10]) == (3, 4, "3 of 4 run")
+    assert (found.running, found.wanted, found.summary[:14]) == (3, 4, "3 of 4 running")
     assert found.summary.endswith("1 of 4 pods was not created: exceeded quota: pods")
     assert list(lacking) == ["default/deployment/late", "default/deployment/web"]
     error = PodNames([service], (), "default", lacking).not_found("deploy/late")

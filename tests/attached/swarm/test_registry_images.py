@@ -148,7 +148,7 @@ async def test_plans_and_workloads_have_the_volumes_from_the_registry(registries
         assert [move.service for move in (await client.rebalance_plan(api.RebalanceOrder())).moves] == ["web"]
         status = await client.rebalance_status()
     assert sorted(status.unknown_images) == sorted(unread)
-    assert "--allow unknown-image' would bring 2 tasks" in status.advice
+    assert "--allow unknown-image' would move 2 tasks there" in status.advice
     assert f"docker pull on the manager for {unread['built']}" in status.advice
     async with model_engine(tmp_path, swarm) as address:
         trace = await asyncio.to_thread(read_swarm, address)

@@ -103,4 +103,4 @@ def test_waiting_rewrites_one_line(ground: CliHarness) -> None:
         assert screen.end() == 0
     finally:
         screen.close()
-    assert screen.text == "web scaled to 1\r\n\r\033[Kweb: 1 of 1 tasks run\r\n"
+    assert screen.text == "web scaled to 1\r\n\r\033[Kweb: 1 of 1 tasks running\r\n"

@@ -137,7 +137,7 @@ def test_an_impossible_reservation_is_explained(terminal: Terminal) -> None:
     wait_until(lambda: reason in terminal.ok("service", "ps", "big", "-o", "json"), terminal.log.read_text)
     answer = terminal.run("service", "scale", "big=1", "--wait", "--timeout", "1s")
     assert answer.code == Exit.TIMED_OUT
-    assert "Error: not done after 1s: big: 0 of 1 tasks run" in answer.err
+    assert "Error: not done after 1s: big: 0 of 1 tasks running" in answer.err
     assert reason in answer.err
     explanation = json.loads(terminal.ok("explain", "big.1", "-o", "json"))[0]
     assert explanation["verdict"] == "forbidden"

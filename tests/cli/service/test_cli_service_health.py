@@ -42,24 +42,24 @@ FAILS = [_task(2, age, TaskState.FAILED, ENDED, "non-zero exit (3)") for age in 
     [
         (RUNS, ""),
         # Between two failures the task runs for a moment.
-        ([RUNS[0], _task(2, 5, TaskState.RUNNING), *FAILS], "web: 2 of 2 tasks run; its tasks fail again and again"),
-        ([RUNS[0], _task(2, 5, TaskState.READY), *FAILS], "web: 1 of 2 tasks run; its tasks fail again and again"),
+        ([RUNS[0], _task(2, 5, TaskState.RUNNING), *FAILS], "web: 2 of 2 tasks running; its tasks fail repeatedly"),
+        ([RUNS[0], _task(2, 5, TaskState.READY), *FAILS], "web: 1 of 2 tasks running; its tasks fail repeatedly"),
         # One failure whose replacement runs is no problem; one that the restart policy does not replace is.
         ([*RUNS, FAILS[0]], ""),
-        ([RUNS[0], FAILS[0]], "web: 1 of 2 tasks run; tasks failed, last web.2: non-zero exit (3)"),
+        ([RUNS[0], FAILS[0]], "web: 1 of 2 tasks running; tasks failed, last web.2: non-zero exit (3)"),
         # The replacement has run for long.
         ([RUNS[0], _task(2, 100, TaskState.RUNNING), _task(2, 110, TaskState.FAILED, ENDED)], ""),
         # A program such as `echo`.
         (
             [RUNS[0], _task(2, 5, TaskState.READY), *(_task(2, age, TaskState.COMPLETE, ENDED) for age in (20, 40))],
-            "web: 1 of 2 tasks run; its programs end again and again, with exit code 0",
+            "web: 1 of 2 tasks running; its tasks exit repeatedly with code 0",
         ),
         # The restart policy does not replace one that has ended so.
         ([RUNS[0], _task(2, 300, TaskState.COMPLETE, ENDED)], ""),
-        ([RUNS[0], _task(2, 300, TaskState.PREPARING)], "web: 1 of 2 tasks run; web.2 is preparing"),
+        ([RUNS[0], _task(2, 300, TaskState.PREPARING)], "web: 1 of 2 tasks running; web.2 is preparing"),
         ([RUNS[0], _task(2, 5, TaskState.PREPARING)], ""),
-        ([RUNS[0]], "web: 1 of 2 tasks run"),
-        ([], "web: 0 of 2 tasks run"),
+        ([RUNS[0]], "web: 1 of 2 tasks running"),
+        ([], "web: 0 of 2 tasks running"),
     ],
 )
 def test_tasks_that_do_not_serve(tasks: list[Task], text: str) -> None:
@@ -95,7 +95,7 @@ def test_a_server_that_has_ended_with_0_is_reported() -> None:
     }
     tasks = RUNS[0], _task(2, 5, TaskState.COMPLETE, ENDED)
     [text] = _texts(*tasks, service=a_service("web", 2, **spec))
-    assert text.startswith("web: 1 of 2 tasks run; web.2 has ended with exit code 0 and is not restarted")
+    assert text.startswith("web: 1 of 2 tasks running; web.2 has ended with exit code 0 and is not restarted")
     assert _texts(*tasks, service=a_service("web", 1, **spec)) == []
     assert _texts(*tasks, service=a_service("web", 2, task=spec["task"])) == []
     assert _texts(*tasks, service=a_service("web", replicated_job=api.ReplicatedJob(), **spec)) == []
@@ -103,12 +103,12 @@ def test_a_server_that_has_ended_with_0_is_reported() -> None:
 
 def test_failures_on_a_lost_node_are_no_crash_loop() -> None:
     replaced = [_task(slot, 5, TaskState.RUNNING, node=a_node("w2")) for slot in (1, 2)]
-    assert "fail again and again" in _texts(*replaced, *FAILS)[0]
+    assert "fail repeatedly" in _texts(*replaced, *FAILS)[0]
     assert _texts(*replaced, *FAILS, lost=frozenset({W1.id})) == []
 
 
 def test_tasks_on_a_lost_node_do_not_serve() -> None:
-    assert _texts(*RUNS, lost=frozenset({W1.id})) == ["web: 0 of 2 tasks run; web.1 is on a node that is not ready"]
+    assert _texts(*RUNS, lost=frozenset({W1.id})) == ["web: 0 of 2 tasks running; web.1 is on a node that is not ready"]
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_real_crash_loop_is_an_error(run_dir: Path) -> None:
         cluster.start()
         assert cluster.run("doctor").code == 0
         cluster.ok("service", "create", "--name", "crash", "--restart-delay", "100ms", "app:1", "sh", "-c", "exit 3")
-        wait_until(lambda: "again and again" in cluster.run("doctor", "-q").out, lambda: cluster.run("doctor").out)
+        wait_until(lambda: "repeatedly" in cluster.run("doctor", "-q").out, lambda: cluster.run("doctor").out)
         found = cluster.run("doctor", "-q", "-o", "json")
         assert (found.code, "last crash.1: non-zero exit (3)" in found.out) == (1, True)
         assert "non-zero exit (3)" in cluster.ok("explain", "crash")

@@ -24,8 +24,8 @@ def test_wait_ends_at_the_timeout_with_the_reason(ground: CliHarness) -> None:
     answer = ground.cli("service", "scale", "web=2", "--wait", "--timeout", "200ms")
     assert answer.code == Exit.TIMED_OUT
     assert answer.err == (
-        "web: 1 of 2 tasks run\n"
-        "Error: not done after 200ms: web: 1 of 2 tasks run\n"
+        "web: 1 of 2 tasks running\n"
+        "Error: not done after 200ms: web: 1 of 2 tasks running\n"
         "  web.2 (web2-task-0123456789abc): no node fits\n"
     )
 
@@ -78,7 +78,7 @@ def test_wait_ends_when_a_program_has_ended_as_it_should(ground: CliHarness) -> 
     ended = a_task(service, 1, node, TaskState.COMPLETE, TaskState.SHUTDOWN)
     ground.put(ended, a_task(service, 2, node))
     answer = ground.cli("service", "scale", "web=2", "--wait", "--timeout", "5s")
-    assert (answer.code, answer.err) == (0, "web: 1 of 2 tasks run, 1 ended with exit code 0\n")
+    assert (answer.code, answer.err) == (0, "web: 1 of 2 tasks running, 1 ended with exit code 0\n")
 
 
 @pytest.mark.parametrize("mode", ["replicated", "global", "job"])
@@ -115,7 +115,7 @@ def test_wait_returns_at_once_when_everything_runs(ground: CliHarness) -> None:
     service = ground.view.services()[0]
     ground.put(a_task(service, 1, ground.view.nodes()[0]))
     assert ground.cli("service", "scale", "web=1", "--wait", "-q") == (0, "web scaled to 1\n", "")
-    assert ground.cli("service", "scale", "web=1", "--detach=false").err == "web: 1 of 1 tasks run\n"
+    assert ground.cli("service", "scale", "web=1", "--detach=false").err == "web: 1 of 1 tasks running\n"
 
 
 def test_wait_counts_tasks_that_serve_until_an_update_replaces_them(ground: CliHarness) -> None:
@@ -124,11 +124,11 @@ def test_wait_counts_tasks_that_serve_until_an_update_replaces_them(ground: CliH
     service, node = ground.view.services()[0], ground.view.nodes()[0]
     ground.put(a_task(service, 1, node), a_task(service, 2, node))
     words = ("service", "update", "web", "--env-add", "A=b", "--wait", "--timeout", "200ms")
-    assert ground.cli(*words).err.startswith("web: 2 of 2 tasks run, 0 of them updated\n")
+    assert ground.cli(*words).err.startswith("web: 2 of 2 tasks running, 0 of them updated\n")
     updated = ground.view.services()[0]
     ground.put(a_task(updated, 1, node, id="new", spec_version=updated.spec_version))
     answer = ground.cli("service", "scale", "web=2", "--wait", "--timeout", "200ms")
-    assert answer.err.startswith("web: 2 of 2 tasks run, 1 of them updated\n")
+    assert answer.err.startswith("web: 2 of 2 tasks running, 1 of them updated\n")
 
 
 def test_wait_ignores_services_that_had_not_converged_before(ground: CliHarness) -> None:

@@ -332,7 +332,7 @@ def test_few_differing_seeds_give_their_number_and_no_interval(changes, verdict,
     old, new = [100.0] * 30, [100.0 + change for change in changes] + [100.0] * (30 - len(changes))
     found = _compare(old, new)
     assert (found.verdict, found.effects[0].low, found.effects[0].change_high) == (verdict, None, None)
-    assert f"(from {len(changes)} seed" in format_change(found.effects[0])
+    assert f"(differs at {len(changes)} seed" in format_change(found.effects[0])
     [figure] = _compare(old, new, gates=(parse_gate("moves <= +1.5%"),)).gate_figures
     assert (figure.verdict, figure.high) == (gate, None)
 

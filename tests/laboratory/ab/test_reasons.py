@@ -49,8 +49,8 @@ def lose(name, *flags):
 @pytest.mark.parametrize(
     ("name", "flags", "reason"),
     [
-        ("apart", [], r"Tasks of web wait under spread \+ apart, .*api.* on 3 nodes"),
-        ("picky", [], r"Tasks of web wait under spread \+ picky, .*The node has no SSD on 3 nodes"),
+        ("apart", [], r"Tasks of web are pending under spread \+ apart; .*api.* on 3 nodes"),
+        ("picky", [], r"Tasks of web are pending under spread \+ picky; .*The node has no SSD on 3 nodes"),
         (
             "pile",
             ["--metric=imbalance_cpu"],
@@ -82,7 +82,7 @@ def test_programs_keep_the_names_and_readers_get_the_titles():
     for text in Path("markdown").read_text(), Path("html").read_text():
         assert "spread (2)" not in text
         assert comparison["first_difference"] in text
-        assert "Tasks of web wait" in text
+        assert "Tasks of web are pending" in text
 
 
 def test_files_of_one_name_are_told_apart_by_their_paths():
@@ -132,8 +132,8 @@ def test_a_wait_that_both_arms_share_does_not_hide_the_new_one():
     cause = PendingCause("plugin", ("mine",))
     new = WaitCause("web", "refused on 4 nodes", 20, cause), WaitCause("web", "refused on 1 node", 15, cause)
     found = describe_waits([(result(shared), result(shared, *new, WaitCause("api", "other", 30)))], "AB")
-    assert found == "Tasks of web wait longer under B, mostly for this cause: refused on 4 nodes."
-    assert describe_waits([(result(shared), result(shared))], "AB").startswith("Tasks of db wait in both arms")
+    assert found == "Tasks of web are pending longer under B; the main cause is: refused on 4 nodes."
+    assert describe_waits([(result(shared), result(shared))], "AB").startswith("Tasks of db are pending in both arms")
 
 
 def test_the_record_has_each_placement_and_changes_no_decision(monkeypatch):

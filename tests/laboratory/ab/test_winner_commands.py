@@ -131,9 +131,9 @@ def test_no_command_is_given_where_none_would_act(cluster, strategy, fields, why
 
 
 def test_a_docker_swarm_loses_only_the_gain_of_another_placement():
-    assert "is lost" in write(DOCKER_SWARM, "least-allocated", rebalance="rebalance").needs[0]
+    assert "only the gain from the moves" in write(DOCKER_SWARM, "least-allocated", rebalance="rebalance").needs[0]
     assert not write(DOCKER_SWARM, "least-allocated", rebalance="rebalance", has_moved=False).commands
-    assert "is lost" not in " ".join(write(DOCKER_SWARM, has_moved=False).needs)
+    assert "only the gain from the moves" not in " ".join(write(DOCKER_SWARM, has_moved=False).needs)
 
 
 def test_a_docker_swarm_gets_its_pulls_first_and_a_warning_of_downtime():
@@ -231,7 +231,7 @@ def test_the_flag_of_a_standstill_ends_it(service, flag):
     write_log("node-2.txt", {}, range(8))
     words = ["--workload", "app.yml + node-1.txt + node-2.txt", "--cluster", "2x1cpu/1GiB", "--seeds", "1"]
     done = run_ab(*words)
-    assert f"rebalance moved no task. At the end of seed 1, node-2 stays empty: {flag} would bring" in done.out
+    assert f"rebalance moved no task. At the end of seed 1, node-2 stays empty: {flag} would move" in done.out
     assert done.out.count("stays empty") == 1
     assert "rebalance moves " in run_ab(*words, *flag.split(), "-owide").out.replace(f" {flag.split()[1]}", "")
 

@@ -151,7 +151,7 @@ def test_the_default_workload_of_a_rebalancer_has_something_to_move():
         ("sim run --scenario back.yml --set rebalancer.cooldown=1m", "has no effect"),
         (f"sim run {TRACE} --strategy rebalance --set rebalancer.coldown=1m", "did you mean cooldown"),
         (f"sim run {TRACE} --rebalance spread", "moves no tasks"),
-        (f"sim run {TRACE} --strategy binpack --set rebalancer.mode=auto", "each would undo"),
+        (f"sim run {TRACE} --strategy binpack --set rebalancer.mode=auto", "with the same objective"),
         ("sim run --workload poisson:tasks=3 --cluster 2x4cpu/8GiB --rebalance rebalance", "has no replicas"),
         (f"{AB} --candidate binpack --set rebalancer.cooldown=1m", "has no effect"),
         (f"{AB} --candidate rebalance --baseline-set rebalancer.cooldown=1m", "has no effect"),

@@ -87,6 +87,26 @@ def test_an_inconclusive_test_names_the_largest_possible_loss():
     assert not describe_possible_loss(judge("a", imbalance_cpu=0.9))
 
 
+def test_an_absolute_loss_of_a_share_is_in_percentage_points():
+    comparison = judge("a", noise=3, imbalance_memory=0.02)
+    [high] = (effect.high for effect in comparison.effects if effect.metric == "imbalance_memory")
+    assert describe_possible_loss(comparison).endswith(f"may be worse by {100 * high:.3g} percentage points.")
+
+
+def test_the_verdict_line_says_inconclusive_once():
+    assert tables._describe_reason(judge("a", noise=0.3, imbalance_cpu=0.42)) == "not enough evidence on imbalance_cpu"
+
+
+@pytest.mark.parametrize(("share", "notes", "is_shown"), [(0.1, "AB", True), (0.1, "ABC", False), (0, "", False)])
+def test_tasks_that_never_get_a_node_take_a_free_note(share, notes, is_shown):
+    comparison = judge("a", imbalance_cpu=0.1)
+    effects = tuple(
+        replace(one, baseline=share, candidate=share) if one.metric == "unplaced" else one for one in comparison.effects
+    )
+    report = a_report(replace(comparison, effects=effects, wait_cause="No suitable node."), notes=tuple(notes))
+    assert ("No suitable node." in to_overview(report).notes) == is_shown
+
+
 @pytest.mark.parametrize(("width", "blocks"), [(160, 1), (100, 2)])
 def test_arms_that_do_not_fit_a_terminal_continue_below(report, monkeypatch, capsys, width, blocks):
     monkeypatch.setattr(tables, "on_terminal", lambda: True)

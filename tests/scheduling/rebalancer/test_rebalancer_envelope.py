@@ -257,6 +257,6 @@ def test_otaru_2805_automatic_plans_that_contradict_the_placement_are_refused() 
     harness.become_leader()
     harness.wait(1)
     [why] = [fields["reason"] for name, fields in harness.records if name == "rebalance-refused"]
-    assert "its objective is to spread tasks, and packing, which places them, aims to pack them" in why
+    assert "it spreads tasks, but the placement strategy packing packs them" in why
     status = ManualPlans(host, harness.rebalancer).status(Instant(harness.now))
     assert (status.strategy, status.conflict) == ("", why)

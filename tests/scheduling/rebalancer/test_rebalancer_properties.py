@@ -154,7 +154,7 @@ def test_a_static_load_gives_no_moves_the_second_time(tmp_path: Path, strategy: 
     path = tmp_path / "static.yml"
     path.write_text(HEADER.replace("[rebalance]", f"[{strategy}]") + STATIC.format(most=20))
     if strategy in ("binpack", "first-fit", "lasting", "nilas", "offers"):
-        with pytest.raises(InvalidSpec, match="each would undo what the other does"):
+        with pytest.raises(InvalidSpec, match="use strategies with the same objective"):
             run_scenario(path, strategy)
         return
     run = run_watched_scenario(path, strategy=strategy)

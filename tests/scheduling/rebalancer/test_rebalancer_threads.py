@@ -79,11 +79,11 @@ def test_descheduler_1584_room_for_one_is_a_plan_of_one() -> None:
 
 
 def test_otaru_2805_opposite_aims_are_refused_at_start_and_on_demand() -> None:
-    with pytest.raises(PluginError, match="each would undo what the other does"):
+    with pytest.raises(PluginError, match="use strategies with the same objective"):
         Host.load("binpack", mover="rebalance")
-    with pytest.raises(PluginError, match="binpack, which places them, aims to pack"):
+    with pytest.raises(PluginError, match="the placement strategy binpack packs them"):
         Host.load("binpack").registry.find_rebalance_strategy()
-    with pytest.raises(PluginError, match="aims to pack"):
+    with pytest.raises(PluginError, match="packs them"):
         Host.load("optimal", parameters={"objective": "pack"}).registry.find_rebalance_strategy("rebalance")
     assert Host.load("optimal").registry.find_rebalance_strategy().name == "rebalance"
     assert Host.load("spread", mover="rebalance").registry.find_rebalance_strategy().name == "rebalance"

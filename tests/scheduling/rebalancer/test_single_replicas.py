@@ -88,7 +88,7 @@ def test_the_note_has_both_steps_if_only_together_they_bring_a_task():
         has_both = bool(wider.state.settings.allow and wider.state.settings.shared)
         return TrialResult((), guests + has_both * np.array([-1, 0, 1]))
 
-    assert "allow=one-replica shared=/srv/nas' would bring 1 task" in str(
+    assert "allow=one-replica shared=/srv/nas' would move 1 task there" in str(
         find_short_nodes(nodes, context, plan, "set").note
     )
 
@@ -100,15 +100,15 @@ def test_the_step_of_the_note_brings_what_it_says():
     reboot(cluster, "w3")
     step = "allow=one-replica"
     assert advise(cluster) == (
-        f"w3 stays empty: 'swarmlab rebalance set {step}' would bring 3 tasks, but {STOPS} "
+        f"w3 stays empty: 'swarmlab rebalance set {step}' would move 3 tasks there, but {STOPS} "
         "(the label swarmlab.rebalance.allow=one-replica moves a stateless service without downtime)"
     )
     assert tuple(map(str, cluster.manager.explain_standstill())) == (
-        f"w3 stays empty: --set rebalancer.{step} would bring 3 tasks, but {STOPS}",
+        f"w3 stays empty: --set rebalancer.{step} would move 3 tasks there, but {STOPS}",
     )
     cluster.set(mode="plan", allow="unknown-image")
     assert "'swarmlab rebalance apply --allow " in advise(cluster)
-    assert "would bring 4 tasks" in advise(cluster)
+    assert "would move 4 tasks there" in advise(cluster)
     cluster.set(mode="auto", allow="one-replica")
     cluster.wait(2)
     assert (count_tasks(cluster)[2], cluster.moves, advise(cluster)) == (3, 3, "")
@@ -132,7 +132,7 @@ def test_the_note_offers_the_common_folder_with_its_risk(source, folder):
     cluster.wait(1)
     reboot(cluster, "w3")
     if folder:
-        assert f"set allow=one-replica shared={folder}' would bring 3 tasks" in advise(cluster)
+        assert f"set allow=one-replica shared={folder}' would move 3 tasks there" in advise(cluster)
         assert "lose their data unless all nodes share" in advise(cluster)
     else:
         assert "shared=" not in advise(cluster)
@@ -301,7 +301,7 @@ def test_the_step_refills_a_node_beside_all_kinds_of_rules(usage):
     cluster.wait(20)
     assert cluster.moves == 0
     reboot(cluster, "b1")
-    assert advise(cluster).startswith("b1 stays at 1 of about")
+    assert advise(cluster).startswith("b1 stays underloaded with 1 task instead of about")
     data = cluster.counts("s1")
     cluster.set(allow="one-replica")
     cluster.wait(5)

@@ -77,7 +77,7 @@ def map_scene() -> Scene:
         nodes=nodes,
         services=services,
         beats=[
-            Beat(at=0.0, say="10,000 tasks run on 1,000 nodes."),
+            Beat(at=0.0, say="10,000 tasks running on 1,000 nodes."),
             Beat(at=5.0, say="All nodes of rack-3 are lost.", nodes=tuple(lost), state="lost", mark="rack-3 lost"),
             Beat(at=60.0, say="rack-3 came back.", nodes=tuple(lost), state="back", mark="rack-3 back"),
         ],

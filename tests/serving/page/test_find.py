@@ -29,9 +29,9 @@ def test_find_and_send_the_address(tmp_path: Path) -> None:
             page.goto(f"file://{tmp_path}/page.html")
             page.wait_for_selector(".task")
             for text, rows in (
-                ("POSTGRES", ["service db postgres:16", "task db.1 on w3, runs"]),
-                ("disk=ssd", ["node w3 ready", "task db.1 on w3, runs"]),
-                ("web w2", ["task web.2 on w2, runs"]),
+                ("POSTGRES", ["service db postgres:16", "task db.1 on w3, running"]),
+                ("disk=ssd", ["node w3 ready", "task db.1 on w3, running"]),
+                ("web w2", ["task web.2 on w2, running"]),
                 ("<b>", []),
             ):
                 page.keyboard.press("/")
@@ -57,7 +57,7 @@ def test_find_and_send_the_address(tmp_path: Path) -> None:
             assert "open" not in page.url.partition("#")[2]
             # The square has no room for the name; its tooltip and the panel have.
             square = page.locator(f"[data-task='{LONG}.1']")
-            assert square.get_attribute("title") == f"{LONG}.1 on w1: runs"
+            assert square.get_attribute("title") == f"{LONG}.1 on w1: running"
             square.click()
             assert f"{LONG}.1" in page.inner_text("#details h3")
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")

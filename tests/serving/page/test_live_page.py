@@ -58,7 +58,7 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         page.wait_for_selector("[aria-label='strategy spread']")
         cluster.ok("service", "create", "--wait", "--name", "web", "--replicas", "3", "any", "x")
         page.wait_for_function("document.querySelectorAll('.task:not([hidden])').length === 6")
-        page.wait_for_selector("h1:text-is('3 tasks run on 3 nodes.')")
+        page.wait_for_selector("h1:text-is('3 tasks running on 3 nodes.')")
         places = {f"web.{slot}": node_of(page, "rebalance", f"web.{slot}") for slot in (1, 2, 3)}
         assert sorted(places.values()) == ["w1", "w2", "w3"]
         [lost] = (task for task, node in places.items() if node == "w3")

@@ -69,7 +69,7 @@ def test_troubles_are_shown_until_they_are_mended(tmp_path: Path) -> None:
 
         harness.change(api.Node, "w2", description=a_carrier(2).description)
         send_news()
-        assert (page.text_content("h1"), page.title()) == ("11 tasks run on 1 of 3 nodes.", "swarmlab")
+        assert (page.text_content("h1"), page.title()) == ("11 tasks running on 1 of 3 nodes.", "swarmlab")
         assert section(page, "Trouble").count() == 0
         assert "is nearly full: 11 of 13 addresses are in use. Remedy: move" in page.text_content("#networks")
 

@@ -40,14 +40,14 @@ def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
     shown = page.evaluate(SHOWN)
     failing = [one["text"] for one in ask(cluster, "doctor") if one["check"] == "services" and ", last " in one["text"]]
     broken = {text.partition(":")[0] for text in failing}
-    tasks, counts = [], {"runs": 0, "fails": len(broken), "waits": 0}
+    tasks, counts = [], {"runs": 0, "failing": len(broken), "pending": 0}
     for task in wanted_tasks(cluster):
         service, runs = task["service_annotations"]["name"], task["status"]["state"] == "running"
         if service not in broken:
-            counts["runs" if runs else "waits"] += 1
-            tasks.append(f"{service}.{task['slot']}" + (f" on {task['node']}: runs" if runs else ": waits for a node"))
+            counts["runs" if runs else "pending"] += 1
+            tasks.append(f"{service}.{task['slot']}" + (f" on {task['node']}: running" if runs else ": pending"))
     services = [
-        f"service {name}, {0 if name in broken else one['running']} of {count_of(one['wanted'], 'task')} run"
+        f"service {name}, {0 if name in broken else one['running']} of {count_of(one['wanted'], 'task')} running"
         for name in cluster.ok("service", "ls", "-o", "name").split()
         for one in ask(cluster, "explain", name)
     ]
@@ -55,16 +55,16 @@ def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
     for node in ask(cluster, "node", "ls"):
         drained = "drained" * (node["spec"]["availability"] == "drain")
         nodes[node["description"]["hostname"]] = drained if node["status"]["state"] == "ready" else "stopped"
-    used = len({task.split()[2] for task in tasks if task.endswith(": runs")})
-    count = f"{counts['runs']} tasks run on {f'{used} of ' * (used < len(nodes))}{len(nodes)} nodes"
-    count += "".join(f", 1 {kind}" for kind in ("fails", "waits") if counts[kind]) + "."
+    used = len({task.split()[2] for task in tasks if task.endswith(": running")})
+    count = f"{counts['runs']} tasks running on {f'{used} of ' * (used < len(nodes))}{len(nodes)} nodes"
+    count += "".join(f", 1 {kind}" for kind in ("failing", "pending") if counts[kind]) + "."
     pairs = [
         # A task that fails is on another node each time.
-        ([task for task in shown["tasks"] if not task.endswith(": fails")], sorted(tasks)),
-        ({task.partition(".")[0] for task in shown["tasks"] if task.endswith(": fails")}, broken),
+        ([task for task in shown["tasks"] if not task.endswith(": failing")], sorted(tasks)),
+        ({task.partition(".")[0] for task in shown["tasks"] if task.endswith(": failing")}, broken),
         (shown["services"], sorted(services)),
         ({node: tag.replace("back", "") for node, tag in shown["nodes"].items()}, nodes),
-        ([text for text in shown["sentences"] if " run on " in text], [count]),
+        ([text for text in shown["sentences"] if " running on " in text], [count]),
         ([_without_count(text) for text in shown["sentences"] if " fail " in text], list(map(_without_count, failing))),
     ]
     return [pair for pair in pairs if pair[0] != pair[1]]
@@ -91,10 +91,10 @@ def test_a_day(tmp_path: Path) -> None:
             early.wait_for_selector("h1:text-is('3 nodes wait for the first service.')")
             for name, replicas in (("web", 3), ("api", 2), ("db", 1), ("cache", 1), ("mail", 1)):
                 create(name, "--replicas", str(replicas), "any", "sleep", "1000")
-            check("8 tasks run on 3 nodes.", "web.3")
+            check("8 tasks running on 3 nodes.", "web.3")
             # Failures on a stopped node do not count. With tasks on w2, the trouble could end and begin again.
             create("broken", "--constraint", "node.hostname!=w2", "any", "sh", "-c", "exit 3")
-            loop = "its tasks fail again and again, last broken.1: non-zero exit (3)"
+            loop = "its tasks fail repeatedly, last broken.1: non-zero exit (3)"
             check(loop, "api.1")
             assert re.fullmatch(r"Tasks of \S+ have failed \d+ times\.", early.inner_text("h2 > span"))
             cluster.ok("node", "stop", "w2")
@@ -105,7 +105,7 @@ def test_a_day(tmp_path: Path) -> None:
             check(loop, "db.1")
             create("huge", "--reserve-cpu", "900", "any", "sleep", "1000")
             check(loop, "huge.1")
-            assert early.inner_text(".note").startswith("1 task of huge waits: no suitable node (")
+            assert early.inner_text(".note").startswith("1 task of huge is pending: no suitable node (")
             cluster.ok("service", "rm", "broken", "huge")
             wait_until(lambda: "broken was removed" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
             check("Node w3 is drained.", "web.3")
@@ -170,4 +170,4 @@ def test_a_new_leader_shows_the_same(tmp_path: Path) -> None:
 
 def _without_count(text: str) -> str:
     """Between two failures, the task runs for a moment."""
-    return re.sub(r"\d of 1 tasks run", "", text)
+    return re.sub(r"\d of 1 tasks running", "", text)

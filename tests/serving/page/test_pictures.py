@@ -127,8 +127,8 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
         assert page.inner_text("h1") == "loop fails"
-        assert page.inner_text(".note") == "1 task of once waits: no room"
-        assert page.evaluate(COUNTS) == "1 task runs on 1 of 2 nodes, 1 fails, 1 waits."
+        assert page.inner_text(".note") == "1 task of once is pending: no room"
+        assert page.evaluate(COUNTS) == "1 task running on 1 of 2 nodes, 1 failing, 1 pending."
 
 
 def test_open_details_outlast_a_new_node_and_a_new_scene(browser: Any, tmp_path: Path) -> None:
@@ -142,9 +142,9 @@ def test_open_details_outlast_a_new_node_and_a_new_scene(browser: Any, tmp_path:
         page.evaluate(READ_AS_LIVE)
         page.click("text=History")
         page.evaluate(ADD_NEWS, news)
-        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w2", "1 task runs on 1 of 2 nodes.")
+        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w2", "1 task running on 1 of 2 nodes.")
         page.evaluate(READ_AS_LIVE)
-        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w1", "1 task runs on 1 node.")
+        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w1", "1 task running on 1 node.")
         assert page.locator("#details h3 :text-is('History')").is_visible()
 
 

@@ -111,7 +111,7 @@ def test_squares(story, browser, tmp_path):
     waiting = dict.fromkeys(MOVED, "")
     elsewhere = {"web.4": "w2", "api.2": "w3", "api.6": "w1"}
     assert seen == [
-        ["10 tasks run on 4 nodes.", at_home, at_home],
+        ["10 tasks running on 4 nodes.", at_home, at_home],
         ["Node w4 stops answering.", at_home, at_home],
         ["Node w4 is lost.", waiting, waiting],
         ["Node w4 is lost.", elsewhere, elsewhere],
@@ -132,7 +132,7 @@ def test_map_of_a_large_cluster(browser, tmp_path):
             time.press(key)
             seen.append([page.inner_text("h1"), *page.locator(".call:visible").all_inner_texts()])
     assert seen == [
-        ["10,000 tasks run on 1,000 nodes."],
+        ["10,000 tasks running on 1,000 nodes."],
         ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
         ["rack-3 came back.", "rack-3: empty", "rack-3: 1 task"],
         ["rack-3 came back.", "rack-3: empty", "rack-3: empty"],

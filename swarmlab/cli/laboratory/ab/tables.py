@@ -43,7 +43,10 @@ _STYLES = {
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    return comparison.reason + ("; but see the caveats above" if has_caveats else "")
+    reason = comparison.reason
+    if reason.startswith(prefix := f"{INCONCLUSIVE}: "):
+        reason = f"not enough evidence on {reason.removeprefix(prefix)}"
+    return reason + ("; but see the caveats above" if has_caveats else "")
 
 
 EFFECTS: tuple[Column[MetricChange], ...] = (

@@ -153,7 +153,7 @@ def explain_service(
 
 def describe_running(running: int, wanted: int) -> str:
     """Return the beginning of the summary of a service."""
-    return f"{running} of {wanted} run"
+    return f"{running} of {wanted} running"
 
 
 def _waiting_tasks(

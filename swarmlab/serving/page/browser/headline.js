@@ -95,7 +95,7 @@ export class Headline {
 
   /** @param {ReturnType<typeof listServices>[number]} service */
   #createServiceButton({ name, running, tasks, isTroubled }) {
-    const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} run`;
+    const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} running`;
     const label = `service ${name}, ${counts}${isTroubled ? ", degraded" : ""}`;
     const button = createElement(
       "button",

@@ -23,7 +23,7 @@ const MOST_CANDIDATES = 100;
  */
 function searchTextOf(task) {
   const { slot, kind } = task;
-  task.searchText ??= `${slot.toLowerCase()} ${kind} ${kind === "waits" ? "pending" : TASK_VERBS[kind]}`;
+  task.searchText ??= `${slot.toLowerCase()} ${kind} ${TASK_VERBS[kind]}`;
   return task.searchText;
 }
 

@@ -19,7 +19,7 @@ const describeServices = (view) => {
   /** @type {Row[]} */
   const rows = listServices(view).map(({ name, running, tasks, isTroubled }) => [
     [{ kind: "service", name }],
-    `${running} of ${tasks} run${isTroubled ? ", degraded" : ""}`,
+    `${running} of ${tasks} running${isTroubled ? ", degraded" : ""}`,
   ]);
   return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
 };

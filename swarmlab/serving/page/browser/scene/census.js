@@ -12,11 +12,11 @@ import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 
 /** For each kind of task, what such a task does. */
 export const TASK_VERBS = Object.freeze({
-  runs: "runs",
-  starting: "starts",
-  stopping: "stops",
-  failed: "fails",
-  waits: "waits for a node",
+  runs: "running",
+  starting: "starting",
+  stopping: "stopping",
+  failed: "failing",
+  waits: "pending",
 });
 
 /**

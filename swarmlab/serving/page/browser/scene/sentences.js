@@ -45,7 +45,7 @@ export function describeWaitingTasks(census) {
   const [service = ""] = services;
   const whose = services.size === 1 ? ` of ${shorten(service, 30)}` : "";
   const share = count < slots.size ? ` (${formatNumber(count)} of them)` : "";
-  return `${countOf(slots.size, "task")}${whose} ${slots.size === 1 ? "waits" : "wait"}: ${reason}${share}`;
+  return `${countOf(slots.size, "task")}${whose} ${slots.size === 1 ? "is" : "are"} pending: ${reason}${share}`;
 }
 
 /**
@@ -60,7 +60,7 @@ export function groupNodesByState(view) {
 }
 
 /**
- * Return a sentence like "9 tasks run on 3 of 4 nodes, 1 waits."
+ * Return a sentence like "9 tasks running on 3 of 4 nodes, 1 pending."
  * @param {SceneView} view
  * @param {NodesByState} states
  */
@@ -71,9 +71,9 @@ export function describeCounts(view, states) {
   const usedNodes = [...census.byNode.values()].filter((tally) => tally.runs).length;
   const allNodes = view.scene.nodes.length - (states.get("gone")?.length ?? 0);
   const nodes = `${usedNodes < allNodes ? `${formatNumber(usedNodes)} of ` : ""}${countOf(allNodes, "node")}`;
-  const clauses = [runs ? `${countOf(runs, "task runs", "tasks run")} on ${nodes}` : "No task runs"];
-  for (const [verb, count] of Object.entries({ fail: failed, start: starting, stop: stopping, wait: waits })) {
-    if (count) clauses.push(countOf(count, `${verb}s`, verb));
+  const clauses = [runs ? `${countOf(runs, "task")} running on ${nodes}` : "No tasks running"];
+  for (const [state, count] of Object.entries({ failing: failed, starting, stopping, pending: waits })) {
+    if (count) clauses.push(`${formatNumber(count)} ${state}`);
   }
   return `${clauses.join(", ")}.`;
 }
