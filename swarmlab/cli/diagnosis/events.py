@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, names_of
 from swarmlab.cli.output.filters import parse_filters
 from swarmlab.cli.output.formats import format_instant, print_line
-from swarmlab.cli.output.table import on_terminal
+from swarmlab.cli.output.table import on_terminal, uses_color
 from swarmlab.cli.service.logs import parse_since
 from swarmlab.formats.notation.terminal import printable
 
@@ -67,7 +67,7 @@ class _EventPrinter:
             print(json.dumps(event_document(event), ensure_ascii=False), flush=True)
         elif on_terminal() and self._output == "table":
             await self._look_up(event)
-            print(event_line(event, colour=True, names=self._names), flush=True)
+            print(event_line(event, colour=uses_color(), names=self._names), flush=True)
         else:
             print(event_line(event, colour=False), flush=True)
 

@@ -16,7 +16,7 @@ from swarmlab.cli.diagnosis.docker_remedies import find_update_notes, with_docke
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
 from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
 from swarmlab.cli.output.formats import show_data
-from swarmlab.cli.output.table import on_terminal
+from swarmlab.cli.output.table import on_terminal, uses_color
 from swarmlab.cli.service.port_troubles import port_hints
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.terminal import printable_texts
@@ -147,7 +147,7 @@ def wrap_text(text: str, width: int) -> str:
 
 def _text(found: AnyExplanation, tasks: dict[api.TaskId, api.Task], limit: int, *, wide: bool) -> str:
     if isinstance(found, api.Explanation):
-        return explanation_text(found, slot_name(tasks[found.task_id]), colour=on_terminal(), nodes=limit, wide=wide)
+        return explanation_text(found, slot_name(tasks[found.task_id]), colour=uses_color(), nodes=limit, wide=wide)
     if isinstance(found, api.ServiceExplanation):
         return service_text(found, nodes=limit, wide=wide)
     return plan_text(found)

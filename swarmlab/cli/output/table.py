@@ -1,5 +1,6 @@
 """Tables: on a terminal with colours and folded cells, elsewhere as plain text."""
 
+import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from itertools import zip_longest
@@ -37,6 +38,11 @@ class Column(NamedTuple, Generic[T]):
 def on_terminal() -> bool:
     """Return whether standard output is a terminal."""
     return sys.stdout.isatty()
+
+
+def uses_color() -> bool:
+    """Return whether standard output is a terminal, and `NO_COLOR` does not disable colors."""
+    return on_terminal() and not os.environ.get("NO_COLOR")
 
 
 def print_table(rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:

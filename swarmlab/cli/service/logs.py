@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_tasks
 from swarmlab.cli.output.formats import format_instant
-from swarmlab.cli.output.table import on_terminal
+from swarmlab.cli.output.table import uses_color
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count
 from swarmlab.formats.notation.terminal import printable
@@ -120,7 +120,7 @@ class _Printer:
         if not self._options.no_task_ids:
             name = f"{name}.{shown}" if name else shown
         name = printable(f"{name}@{api.name_of(node) if node is not None else context.node_id}")
-        if not on_terminal():
+        if not uses_color():
             return name
         colour = self._colours.setdefault(context.task_id, _COLOURS[len(self._colours) % len(_COLOURS)])
         return f"\033[{colour}m{name}\033[0m"

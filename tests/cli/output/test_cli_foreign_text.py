@@ -13,7 +13,6 @@ from swarmlab.api import Create, EngineDescription, Instant, LabEvent, Node, Tas
 from swarmlab.cli.diagnosis import events, explain
 from swarmlab.cli.output import table
 from swarmlab.cli.run.live_view import LiveFrame, frame
-from swarmlab.cli.service import logs
 from swarmlab.cli.top.screen import TopData, render_screen
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges import log_output
@@ -45,7 +44,7 @@ def test_what_is_shown_instead() -> None:
 def test_every_command_that_shows_objects(
     ground: CliHarness, monkeypatch: pytest.MonkeyPatch, *, terminal: bool
 ) -> None:
-    for module in (table, events, logs, explain):
+    for module in (table, events, explain):
         monkeypatch.setattr(module, "on_terminal", lambda: terminal)
     monkeypatch.setenv("TERM", "xterm")
     node, web = hostile_node(), a_service("web", 2, labels={"note": BAD, "com.docker.stack.namespace": BAD})

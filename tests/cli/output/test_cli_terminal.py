@@ -17,7 +17,6 @@ from swarmlab.api import Instant, LabEvent, TaskState
 from swarmlab.cli.diagnosis import events, explain
 from swarmlab.cli.laboratory.demo import commands as demo
 from swarmlab.cli.output import table
-from swarmlab.cli.service import logs
 
 W1 = a_node("w1")
 
@@ -25,9 +24,10 @@ W1 = a_node("w1")
 @pytest.fixture
 def on_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make standard output look like a terminal with 120 columns."""
-    for module in (table, events, logs, explain, demo):
+    for module in (table, events, explain, demo):
         monkeypatch.setattr(module, "on_terminal", lambda: True)
     monkeypatch.setenv("COLUMNS", "120")
+    monkeypatch.delenv("NO_COLOR", raising=False)
     monkeypatch.setenv("TERM", "xterm")
 
 
@@ -50,12 +50,14 @@ def test_a_long_error_is_folded_and_not_cut(ground: CliHarness, on_terminal: Non
     assert "…" not in out
 
 
-def test_explanations_and_logs_are_coloured(ground: CliHarness, on_terminal: None) -> None:
+def test_explanations_and_logs_are_coloured(ground: CliHarness, on_terminal: None, monkeypatch) -> None:
     web = a_service("web", 1)
     ground.put(W1, web, a_task(web, 1, W1, id="t1"))
     assert "\033[33mpending\033[0m" in ground.cli("explain", "web.1").out
     ground.do(lambda: ground.served.output.write("t1", 1, "hello\n"))
     assert ground.cli("service", "logs", "web").out == "\033[36mweb.1.t1@w1\033[0m    | hello\n"
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert "\033" not in ground.cli("explain", "web.1").out + ground.cli("service", "logs", "web").out
 
 
 def test_events_have_names_in_place_of_ids(ground: CliHarness, on_terminal: None) -> None:

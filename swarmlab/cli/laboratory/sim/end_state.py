@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.output.formats import print_line
-from swarmlab.cli.output.table import on_terminal
+from swarmlab.cli.output.table import uses_color
 from swarmlab.formats.notation.errors import suggest_names
 from swarmlab.formats.notation.terminal import printable_texts
 
@@ -82,7 +82,7 @@ def print_explanations(explanations: Mapping[str, api.Explanation], output: str)
 
     for name, found in explanations.items():
         name, found = printable_texts(name), printable_texts(found)
-        print("\n" + explanation_text(found, name, colour=on_terminal(), nodes=len(found.nodes), wide=output == "wide"))
+        print("\n" + explanation_text(found, name, colour=uses_color(), nodes=len(found.nodes), wide=output == "wide"))
 
 
 def _list_present_tasks(view: "Snapshot") -> list[api.Task]:
