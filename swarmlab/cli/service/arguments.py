@@ -9,7 +9,7 @@ from swarmlab.cli.parser import Parser, add_connection, add_waiting
 from swarmlab.formats.notation.setting_parsers import PARSERS
 from swarmlab.settings import SERVICE_SETTINGS, ServiceSetting, SettingType
 
-CONVERGED = "all tasks run"
+CONVERGED = "all tasks are running"
 
 
 def create_arguments(parser: Parser) -> None:
