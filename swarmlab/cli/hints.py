@@ -6,6 +6,7 @@ A hint is only printed, never run. This module is imported only after an error.
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import SequenceMatcher
+from itertools import pairwise
 from typing import NamedTuple
 
 from swarmlab.cli.help_topics import list_topics, search_topics
@@ -27,6 +28,8 @@ class Hint(NamedTuple):
 
 #: Programs whose name may precede a pasted command.
 _PROGRAMS = ("docker", "kubectl", "helm", "swarmlab")
+#: Their flags whose value may precede the verb or the noun.
+_VALUE_FLAGS = ("-f", "--file", "-n", "--namespace", "-o", "--output", "-p")
 #: Without `worker` and `manager`, which are common names of services.
 _NODE = "nodes?|no|workers|managers|machines?|hosts?"
 _SERVICE = "services?|svc|deployments?|daemonsets?|statefulsets?|replicasets?|ds|sts|rs|apps?|jobs?"
@@ -84,8 +87,11 @@ HINTS: tuple[Hint, ...] = (
     Hint(f"scale {_DRY_RUN}", "plan scale SERVICE=N"),
     Hint(f"{_NODE} {_RM} {_DRY_RUN}", "plan fail-node NODE"),
     Hint(f"{_REBALANCE} .* {_DRY_RUN}", "rebalance plan"),
-    Hint(f".* {_DRY_RUN}", "`help plan` lists the dry runs"),
-    Hint("run", "service create --name NAME IMAGE"),
+    Hint(f"{_SERVICE} scale {_DRY_RUN}", "plan scale SERVICE=N"),
+    Hint(
+        f"{_RM}|{_UPDATE}|{_CREATE}|{'|'.join(_NOUNS.values())}|run|drain {_DRY_RUN}", "`help plan` lists the dry runs"
+    ),
+    Hint("run", "use `service create --name NAME IMAGE` for a container; `run` starts a cluster"),
     Hint("wait", f"add --wait to the change, as in `{_DEPLOY} --wait`"),
     Hint("create|replace -f|--filename", _DEPLOY),
     Hint("delete -f|--filename", "stack rm NAME"),
@@ -147,7 +153,7 @@ HINTS: tuple[Hint, ...] = (
     Hint(f"{_REBALANCE} stop|cancel|abort|disable|off|pause", "rebalance pause"),
     Hint(f"{_REBALANCE} unpause|continue|resume", "rebalance resume"),
     Hint(f"{_REBALANCE} auto|enable|on|watch", _AUTOMATIC),
-    Hint(f"{_SIM}|sweep sweep", "ab --candidate NAME --sweep KEY=1,2"),
+    Hint(f"{_SIM}|sweep sweep", "use `ab --candidate NAME --sweep KEY=1,2`"),
     Hint(f"{_SIM} replay", "use `sim run FILE` for a trace, or `replay FILE` for a recording"),
     Hint(f"{_SIM} {_LS}", "`demo examples` writes scenarios, and `trace generate` lists the workload generators"),
     Hint(f"{_SIM} {_INSPECT}|results?|report|plot", "sim show DIR"),
@@ -305,7 +311,7 @@ HINTS: tuple[Hint, ...] = (
     Hint("-v+|--(verbose|wide|long|details|show-labels)", "-o=wide", ".*"),
     Hint("--ya?ml", "-o=yaml", ".*"),
     Hint("--(output-)?format|--json|--csv", "-o=json", ".*"),
-    Hint("--kubeconfig", "set KUBECONFIG, and add --kube as in `status --kube`", ".*"),
+    Hint("--kubeconfig", "commands with --kube read KUBECONFIG, as in `status --kube`", ".*"),
     Hint("--((kube-)?context|k8s|kubernetes)", "--kube", ".*"),
     Hint("-H|--(host|server|context|url|swarm)", "--docker --socket", ".*"),
     Hint("-[aA]|--all(-namespaces)?", "omit it: the list is complete", ".* (ls|ps|services)|events|top|status"),
@@ -326,7 +332,8 @@ def suggest_command(words: Sequence[str], commands: Sequence[str]) -> str:
     verbs = [command.partition(" ")[2] for command in commands if command.startswith(f"{words[0]} ")]
     wrong = [word.lower() for word in words[: 2 if verbs else 1]]
     # Later words are names of objects, which may look like nouns. kubectl also writes KIND/NAME.
-    context = [re.split("[=/]", word)[0] for place, word in enumerate(words) if place < 2 or word.startswith("-")]
+    arguments = [word for before, word in pairwise(["", *words]) if word[:1] != "-" and before not in _VALUE_FLAGS]
+    context = [re.split("[=/]", word)[0] for word in words if word in arguments[:2] or word.startswith("-")]
     for hint in HINTS:
         if not hint.after and _matches(hint, wrong, context):
             return _to_text(hint.advice)

@@ -108,7 +108,7 @@ def _weigh_price(ruling: Ruling, prices: Sequence[MetricChange], side_effects: S
         if _with_verdict([*side_effects, *prices], BETTER):
             return ruling
         if hopes := [effect for effect in (*ruling.judged, *side_effects) if effect.may_be_better]:
-            return _await_gains(hopes, f"more disruption: {_list(paid)}", ruling.judged)
+            return _await_gains(hopes, f"price: {_list(paid)}", ruling.judged)
     ruling = _combine([*ruling.judged, *prices])
     return ruling._replace(basis=BY_PRICE) if ruling.verdict in (BETTER, WORSE) else ruling
 

@@ -46,6 +46,8 @@ def _describe_reason(comparison: Comparison) -> str:
     reason = comparison.reason
     if reason.startswith(prefix := f"{INCONCLUSIVE}: "):
         reason = f"not enough evidence on {reason.removeprefix(prefix)}"
+    elif reason.startswith(prefix := "price: "):  # JSON keeps the released wording.
+        reason = f"more disruption: {reason.removeprefix(prefix)}"
     return reason + ("; but see the caveats above" if has_caveats else "")
 
 

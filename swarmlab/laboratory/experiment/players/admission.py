@@ -31,8 +31,8 @@ from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: Beside more services than this, plugins do not decide on the admission of jobs.
-_MOST_SERVICES = 100
+#: Plugins do not decide on the admission of jobs if that would need more services and replicas than this.
+_MOST_OBJECTS = 30_000
 
 
 class RejectedTasks(NamedTuple):
@@ -69,7 +69,8 @@ def find_rejected(
     rejected, hooks = _find_oversized(trace, specs, arrives, nodes, Host(host.strategy)), host.hooks
     has_rules = not all(is_shipped(each.function) for each in (*hooks.filters, *hooks.limits, *hooks.affinities))
     services = {kind.name: kind for kind in trace.kinds if kind.service}
-    if not (has_rules and hooks.queues and trace.jobs) or len(services) > _MOST_SERVICES:
+    size = len(services) * (len(services) + len(nodes))
+    if not (has_rules and hooks.queues and trace.jobs) or size > _MOST_OBJECTS:
         return rejected
     choices = dict.fromkeys([tuple(services), (), *((name,) for name in services)])
 

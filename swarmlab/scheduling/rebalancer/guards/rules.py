@@ -98,7 +98,7 @@ LONG_WAIT = api.Duration(10 * api.SECOND)
 LONGEST_PARTING = api.Duration(10 * api.MINUTE)
 
 RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
-IN_TURN = api.Reason("recent", "it is the only replica, and waits while nodes go and return in turn")
+IN_TURN = api.Reason("recent", "it is the only replica, and waits while nodes are restarting in turn")
 JUST_DEPLOYED = api.Reason(
     "recent", "it is the only replica, and no node has changed since Docker placed it; 'rebalance apply' moves it"
 )
