@@ -93,6 +93,11 @@ def test_an_absolute_loss_of_a_share_is_in_percentage_points():
     assert describe_possible_loss(comparison).endswith(f"may be worse by {100 * high:.3g} percentage points.")
 
 
+def test_only_json_calls_disruption_a_price():
+    comparison = replace(judge("a"), reason="may be better: packing; price: moves")
+    assert tables._describe_reason(comparison) == "may be better: packing; more disruption: moves"
+
+
 def test_the_verdict_line_says_inconclusive_once():
     assert tables._describe_reason(judge("a", noise=0.3, imbalance_cpu=0.42)) == "not enough evidence on imbalance_cpu"
 

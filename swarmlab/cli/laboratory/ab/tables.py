@@ -43,11 +43,9 @@ _STYLES = {
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    reason = comparison.reason
+    reason = comparison.reason.replace("; price: ", "; more disruption: ")  # JSON keeps the released wording.
     if reason.startswith(prefix := f"{INCONCLUSIVE}: "):
         reason = f"not enough evidence on {reason.removeprefix(prefix)}"
-    elif reason.startswith(prefix := "price: "):  # JSON keeps the released wording.
-        reason = f"more disruption: {reason.removeprefix(prefix)}"
     return reason + ("; but see the caveats above" if has_caveats else "")
 
 
