@@ -37,9 +37,7 @@ def test_the_plugin_keeps_packed_services_apart() -> None:
 
 
 def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: Path, monkeypatch) -> None:
-    [(moves, gain, command)] = re.findall(
-        r"Rebalancing the rejoin.* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README
-    )
+    [(moves, gain, command)] = re.findall(r"Rebalancing the .* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
     assert f"at the cost of {moves} moves" in report
