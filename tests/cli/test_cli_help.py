@@ -50,6 +50,7 @@ def test_usage_shows_optional_and_repeated_arguments():
 
 def test_help_on_help_is_no_topic():
     assert run_command(["help", "--help"]).out.startswith("usage: swarmlab")
+    assert "Start a local cluster" in run_command(["help", "--strategy"]).out
 
 
 def test_each_page_is_a_topic():
