@@ -14,7 +14,7 @@ from swarmlab.laboratory.experiment.results import load
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import run_workload
-from swarmlab.plugin import Placement, Plan, Scores, Strategy, declared_run_time
+from swarmlab.plugin import Placement, Plan, Scores, Strategy, declared_run_time, hookimpl
 
 QUEUES = find_data() / "queues"
 HEAD = "job,arrival,lifetime,count,cpus"
@@ -130,6 +130,17 @@ def test_a_job_larger_than_the_cluster_is_left_out_and_blocks_no_other(table, fc
     assert times(result) == {"big": (None, None), "small": (10, 60)}
     assert result.notes == ("Jobs left out, since they do not fit on the empty machines: 1 (big)",)
     assert (result.metrics["rejected"], result.metrics["slowdown_mean"]) == (0.75, 1)
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_a_filter_that_rejects_one_job_by_name_admits_an_equal_one(table, name):
+    @hookimpl
+    def swarmlab_filter(task, node):
+        return task.labels["swarmlab.job"] != name
+
+    file = table(HEAD, "a,0,10,1,1", "b,0,10,1,1", "c,0,10,1,1")
+    result = run_workload(file, "3x1cpu/1GiB", queue="fcfs", plugins=[swarmlab_filter])
+    assert times(result) == dict.fromkeys("abc", (0, 10)) | {name: (None, None)}
 
 
 def test_a_run_in_which_nothing_can_start_ends_with_a_note(table):
