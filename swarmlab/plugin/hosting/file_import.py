@@ -79,7 +79,9 @@ class FileImport:
         names.update(map(bytes.decode, _RESOURCE_HOME.findall(code)))
         for home in homes:
             twin = self._find(home.name) if is_module else ""
-            if home.name in names and (not twin or (is_regular and twin == self.entry)):
+            is_named = home.name in names and (not twin or (is_regular and twin == self.entry))
+            # A plain directory, such as ~/swarmlab, is not the installed package with its name.
+            if is_named and ((home / INIT).is_file() or not _is_installed(home.name, home.parent, shares=False)):
                 return home
         members = (name for name, ups in imports if ups == 0 and name.isidentifier() and not self._find(name))
         reaches = any((ups or 0) > 0 for _, ups in imports) or (is_module and (b"__package__" in code or any(members)))

@@ -50,7 +50,9 @@ QUEUE_PREFIX = "queue-"
 #: Beginning of the names of the packages that `plugin new` writes.
 PACKAGE_PREFIX = "swarmlab_"
 #: Variables of a plugin without which its hooks would be called or judged otherwise.
-_DECLARATIONS = ("aim", "rebalance_every")
+_DECLARATIONS = ("aim", "is_simulation_only", "is_site_model", "rebalance_every")
+#: Those that allow calls to be skipped, and so must be true for all its hooks.
+_SHORTCUTS = ("is_stateless", "is_static")
 #: Plugins that every cluster uses.
 DEFAULT_PLUGINS = ("affinity",)
 #: {name that a default plugin has beside a file with its usual name: the usual name}
@@ -420,10 +422,8 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
     else:
         plugin, _ = look_up(DEFAULT_ALIASES.get(spec, spec), catalog.plugins, "plugin", catalog)
     name = to_plugin_name(spec)
-    # A package imports its hooks, but seldom the declarations beside them.
-    for hook in hooks_of(plugin) if isinstance(plugin, ModuleType) and hasattr(plugin, "__path__") else ():
-        beside = getattr(getattr(plugin, hook, None), "__globals__", {})
-        vars(plugin).update({key: beside[key] for key in _DECLARATIONS if key in beside and not hasattr(plugin, key)})
+    if isinstance(plugin, ModuleType) and hasattr(plugin, "__path__"):
+        _copy_declarations(plugin)
     if isinstance(plugin, type):
         try:
             plugin = plugin()
@@ -434,6 +434,14 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
             raise PluginError(name, "", f"implements no hook in its {INIT}; import the hooks there{hint}")
         require_hooks(plugin, name)
     return plugin, name
+
+
+def _copy_declarations(package: ModuleType) -> None:
+    """Give a package the declarations in the modules of its hooks. It imports the hooks, but seldom these."""
+    modules = [getattr(getattr(package, hook, None), "__globals__", {}) for hook in hooks_of(package)]
+    keys = (*_DECLARATIONS, *(key for key in _SHORTCUTS if all(module.get(key) is True for module in modules)))
+    for module in modules:
+        vars(package).update({key: module[key] for key in keys if key in module and not hasattr(package, key)})
 
 
 def queue_specs(queue: str) -> tuple[str, ...]:

@@ -13,8 +13,9 @@ from command_line import run_command
 
 from swarmlab.api import PluginError
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Host, reload_plugins
-from swarmlab.plugin.hosting.file_import import import_file, use_source
+from swarmlab.plugin import Catalog, Host, reload_plugins
+from swarmlab.plugin.hosting.file_import import import_file, read_sources, use_source
+from swarmlab.plugin.hosting.loading import load_plugin
 from swarmlab.plugin.hosting.module_names import resolve_module_name
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
@@ -89,6 +90,24 @@ def test_a_package_has_the_declarations_beside_its_hooks():
     write({"__init__.py": "from .rules import swarmlab_rebalance\naim = 'spread'", "rules.py": rules}, "pricing")
     plugin = Host.load("spread", ["./pricing"]).hooks.plugins["pricing"]
     assert (plugin.aim, plugin.rebalance_every) == ("spread", 60 * 10**9)
+
+
+@pytest.mark.parametrize("is_all", [True, False])
+def test_a_package_is_static_only_if_the_modules_of_all_its_hooks_are(is_all):
+    files = {
+        "__init__.py": "from .one import swarmlab_filter\nfrom .two import swarmlab_score",
+        "one.py": f"is_static = is_simulation_only = True\n{HOOK}def swarmlab_filter(node): return True",
+        "two.py": f"is_static = {is_all}\n{HOOK}def swarmlab_score(node): return 0",
+    }
+    write(files, "pricing")
+    plugin = load_plugin("./pricing", Catalog())[0]
+    assert (getattr(plugin, "is_static", False), plugin.is_simulation_only) == (is_all, True)
+
+
+@pytest.mark.parametrize("name", ["swarmlab", "random", "numpy"])
+def test_a_plain_directory_with_the_name_of_an_installed_package_is_not_read(name):
+    write({"solo.py": f"import random, numpy\n{STRATEGY}    return 0", "other.py": ""}, name)
+    assert [file.name for file in read_sources(f"{name}/solo.py")] == ["solo.py"]
 
 
 @pytest.mark.parametrize(
