@@ -17,6 +17,7 @@ from swarmlab.plugin import (
     ClusterView,
     Floats,
     Ints,
+    MetricUnavailable,
     NodeView,
     NotFound,
     Option,
@@ -64,8 +65,8 @@ class CallModel:
         self.rows = {service.id: row for row, service in enumerate(services)}
         #: The current placement: tasks, with a row for each service and a column for each node.
         self.counts: Ints = np.array([*map(nodes.tasks_of, self.rows)], np.int64).reshape(len(services), len(nodes))
-        #: {(caller, its label `talks.NAME`): whether that service exists}. Calls to the others are left out.
-        self.callees: dict[tuple[str, str], bool] = {}
+        #: {(caller, its label `talks.NAME`): the full names that NAME may mean}. Calls to no service are left out.
+        self.callees: dict[tuple[str, str], tuple[str, ...]] = {}
 
         flows = np.array([*self._list_flows(view)]).reshape(-1, 3)
         (self._callers, self._receivers), self._rates = flows[:, :2].T.astype(np.int64), flows[:, 2].copy()
@@ -113,10 +114,11 @@ class CallModel:
             for key in sorted(key for key in labels if key.startswith(_TALKS)):
                 short = ServiceName.of(caller.id, caller.name, caller.labels, view.services.get)
                 name, rate = key.removeprefix(_TALKS), _read_label(caller, key)
-                callee = by_name.get(caller.name.removesuffix(short) + name)
+                in_stack = caller.name.removesuffix(short) + name
+                callee = by_name.get(in_stack)
                 # While a stack is deployed, its short names must not mean the services of another one.
                 callee = callee or (by_name if len(short) < len(caller.name) else view.services).get(cast("Any", name))
-                self.callees[caller.name, key] = callee is not None
+                self.callees[caller.name, key] = (in_stack, name) if callee is None else (callee.name,)
                 if callee is not None:
                     yield self.rows[caller.id], self.rows[callee.id], rate
 
@@ -217,8 +219,10 @@ class Calls:
     def __init__(self) -> None:
         self._state: object = None
         self._metrics: dict[str, Any] = {}
-        #: The keys of `CallModel.callees` whose service has existed. It may have ended since.
-        self._found = set[tuple[str, str]]()
+        #: The names of all services so far, also of those that have ended.
+        self._seen = set[str]()
+        #: The keys of `CallModel.callees` whose service has existed, and the others.
+        self._found, self._missing = set[tuple[str, str]](), list[tuple[str, str]]()
         #: {service: the instant from which it counts even without a task}
         self._deadlines: dict[str, int] = {}
         self._next_deadline, self._has_begun = math.inf, False
@@ -234,15 +238,24 @@ class Calls:
         state = view.version, view.nodes.tasks.tobytes(), dict(view.options)
         if state != self._state or view.now >= self._next_deadline:
             model = CallModel(view, self._find_new_services(view))
-            self._found.update(pair for pair, exists in model.callees.items() if exists)
-            if missing := model.callees.keys() - self._found:
-                (caller, key), names = min(missing), [one.name for one in view.services.values()]
-                [near] = get_close_matches(key.removeprefix(_TALKS), names, 1, 0)
-                raise NotFound(f"the label {key} of {caller} names no service, wanted: one such as {near}")
+            self._check_callees(view, model)
             metrics = model.measure(model.counts)
             self._metrics = {**metrics, "response_ms": (metrics["response_ms"], "lower")} if model.has_traffic else {}
             self._state = state
         return self._metrics
+
+    def _check_callees(self, view: ClusterView, model: CallModel) -> None:
+        """Raise MetricUnavailable while a called service has never existed, and NotFound if the caller ends."""
+        present = {service.name for service in view.services.values()}
+        self._seen |= present
+        self._found.update(pair for pair, names in model.callees.items() if not self._seen.isdisjoint(names))
+        ended = [pair for pair in self._missing if pair[0] not in present]
+        self._missing = sorted(model.callees.keys() - self._found)
+        if pairs := ended or self._missing:
+            caller, key = pairs[0]
+            [near] = get_close_matches(key.removeprefix(_TALKS), sorted(self._seen), 1, 0)
+            error = NotFound if ended else MetricUnavailable
+            raise error(f"the label {key} of {caller} names no service, wanted: one such as {near}")
 
     def _find_new_services(self, view: ClusterView) -> Collection[str]:
         """Return those without a task that have just arrived. Samples begin after the round of the first ones."""

@@ -15,6 +15,7 @@
     +-- ProposalUnknown        indefinite: it may have been committed; look first     (DEADLINE_EXCEEDED)
     +-- PluginError            a plugin or strategy is wrong, with its name           (INTERNAL)
     |   +-- UnknownPlugin      nothing of that name, with near names                  (INVALID_ARGUMENT)
+    +-- MetricUnavailable      a custom metric lacks an input that may still arrive
     +-- ExecutorError          a step on a node failed; temporary or final
     +-- StateError             a state directory cannot be used
         +-- Locked             its key is sealed, and the unlock key is missing or wrong (FAILED_PRECONDITION)
@@ -114,6 +115,10 @@ class UnknownPlugin(PluginError):
     def __init__(self, plugin: str, message: str, near: Sequence[str] = ()) -> None:
         super().__init__(plugin, "", message)
         self.near = tuple(near)
+
+
+class MetricUnavailable(SwarmlabError):
+    """Raised by `swarmlab_measure` while an input is missing. A simulation skips the sample, unless it is the last."""
 
 
 class ExecutorError(SwarmlabError):

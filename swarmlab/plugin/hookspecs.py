@@ -153,8 +153,8 @@ def swarmlab_measure(view: ClusterView, nodes: NodeTable, options: Mapping[str, 
 
     Vectorized API: `{"name": (value, "lower")}`, or `"higher"` if higher is better.
 
-    A bare number has no direction. Omit a name while it has no value. A simulation reports the means, and a live
-    cluster and its shadows export gauges.
+    A bare number has no direction. Omit a name while it has no value, or raise `MetricUnavailable` if the run must not
+    end that way. A simulation reports the means, and a live cluster and its shadows export gauges.
     """
 
 

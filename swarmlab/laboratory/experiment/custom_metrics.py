@@ -28,7 +28,7 @@ class CustomMetrics:
         #: {host: {second of a sample: its values}}
         self._samples: dict[HookCalls, dict[float, Mapping[str, float]]] = {host: {} for host in hosts}
         self._errors: dict[HookCalls, str] = {}
-        #: The error of the last sample, if a plugin has missed a service. That may still arrive.
+        #: The error of the last sample, if it was caused by `MetricUnavailable`.
         self._unresolved: api.PluginError | None = None
         #: `_read_inputs` and the second of the last sample, if its values depend on nothing else.
         self._lasting: tuple[object, float] | None = None
@@ -60,10 +60,8 @@ class CustomMetrics:
             try:
                 samples[at] = host.sample_measures(view)
             except api.PluginError as error:
-                if isinstance(error.__cause__, api.NotFound):
-                    if not any(samples.values()):  # Otherwise the service has ended.
-                        self._unresolved = error
-                    samples[at] = {}
+                if isinstance(error.__cause__, api.MetricUnavailable):
+                    self._unresolved, samples[at] = error, {}
                     continue
                 has_tasks = view.nodes.tasks[view.nodes.ready].any()
                 if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):
@@ -77,7 +75,7 @@ class CustomMetrics:
         """Return the result with the series of each metric, and with its mean over the samples that have it.
 
         Raises:
-            PluginError: One has the name of another metric, or a service that it needs has never arrived.
+            PluginError: One has the name of another metric, or was still unavailable at the end.
         """
         if self._unresolved is not None and result.done == 1:
             raise self._unresolved

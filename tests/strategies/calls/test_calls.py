@@ -15,6 +15,8 @@ from swarmlab_plugins.calls import CallModel
 from swarmlab import api
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import hookimpl
 
 ZONES = "2x1cpu/8GiB@zone=a,rtt.a=2,rtt.b=20+1x2cpu/8GiB@zone=b,rtt.a=30,speed=2"
@@ -112,6 +114,40 @@ def test_services_may_arrive_later(run):
     assert run(PAIR, late=["api"]).series["remote_calls"][-1] == 1
     series = run(PAIR | {"more": "requests=80|work_ms=5"}, "1x1cpu/1GiB@rtt.a=0", late=["more"]).series["response_ms"]
     assert (series[0], series[-1]) == pytest.approx((100, 180 * 50 / 90))
+
+
+def run_rows(tmp_path, *rows, plugin="calls"):
+    (tmp_path / "app.csv").write_text("\n".join(["arrival,lifetime,service,labels", "0,999,db,requests=1", *rows]))
+    limits, workload = CandidateLimits(in_process=plugin == "calls"), str(tmp_path / "app.csv")
+    fields = {"cluster": "2x8cpu/8GiB", "plugins": (plugin,), "horizon": api.seconds(60), "metrics": ("remote_calls",)}
+    return simulate(Run(workload=workload, strategy="spread", limits=limits, **fields))
+
+
+@pytest.mark.parametrize("times", ["10,999", "0,20", "10,20"], ids=["late caller", "ended caller", "both"])
+def test_a_misspelled_service_fails_the_run_although_other_samples_have_values(tmp_path, times):
+    with pytest.raises(api.PluginError, match=r"talks\.bd of web names no service"):
+        run_rows(tmp_path, f"{times},web,talks.bd=5")
+
+
+def test_a_service_that_has_ended_before_its_caller_arrives_has_no_traffic(tmp_path):
+    result = run_rows(tmp_path, "0,5,api,", "10,999,web,talks.api=5")
+    assert (result.metrics["remote_calls"], result.notes) == (0, ())
+
+
+def test_a_copy_in_the_plugin_process_also_waits_for_a_service(tmp_path):
+    (tmp_path / "mine.py").write_text("from swarmlab_plugins.calls import Calls")
+    rows = "0,999,web,talks.api=5", "10,999,api,"
+    result = run_rows(tmp_path, *rows, plugin=f"{tmp_path}/mine.py:Calls")
+    assert result.series["remote_calls"] == run_rows(tmp_path, *rows).series["remote_calls"]
+
+
+def test_another_error_of_a_custom_metric_is_not_skipped(run):
+    @hookimpl
+    def swarmlab_measure(view):
+        return {"count": view.group_of("api").count}
+
+    with pytest.raises(api.PluginError, match="api"):
+        run(PAIR, plugins=[swarmlab_measure], late=["api"])
 
 
 def test_only_services_that_stay_pending_time_out(tmp_path):

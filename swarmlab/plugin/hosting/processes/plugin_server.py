@@ -64,6 +64,7 @@ from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
+    HANDLED_ERRORS,
     LADDER,
     RULES,
     SERVER,
@@ -253,7 +254,7 @@ class PluginServer(PluginConnection):
         if isinstance(error, api.PluginError):
             return super().to_failure(error)
         message = error.describe() if isinstance(error, InvalidResult) else f"{RAISED} {api.summarize_exception(error)}"
-        return CallError("MemoryError" if isinstance(error, MemoryError) else "", message)
+        return CallError(next((kind.__name__ for kind in HANDLED_ERRORS if isinstance(error, kind)), ""), message)
 
     def to_exception(self, failure: CallError) -> Exception:
         if failure.kind in _ERRORS:

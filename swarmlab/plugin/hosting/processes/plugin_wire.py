@@ -30,6 +30,8 @@ _NUMBERS, _TEXTS = 1, 2
 SERVER = 0
 #: Most bytes of a request to the process that forks plugin servers.
 LARGEST_REQUEST = 1 << 16
+#: Exceptions of a plugin that keep their class across the connection, since swarmlab handles them.
+HANDLED_ERRORS = (MemoryError, api.MetricUnavailable)
 #: Call of the `PoolLoop` of a queue.
 ADVANCE_POOL = "advance_pool"
 #: End of the name of a call of `compute_ladder`; before it stands that of the hook or method.
@@ -338,7 +340,7 @@ class PluginConnection(ABC):
             return api.UnknownPlugin(failure.plugin, failure.message, failure.near)
         if failure.plugin:
             return api.PluginError(failure.plugin, failure.hook, failure.message)
-        return (MemoryError if failure.kind == "MemoryError" else RuntimeError)(failure.message)
+        return next((kind for kind in HANDLED_ERRORS if kind.__name__ == failure.kind), RuntimeError)(failure.message)
 
     def receive(self) -> Call | Answer | CallError:
         return _MESSAGES.decode(self.read())
