@@ -18,7 +18,7 @@ from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.formats.notation.key_values import labels
 
 #: Commands whose output depends on the volumes of images.
-_PLANNING = ("rebalance plan", "rebalance apply", "rebalance status", "doctor", "top", "record")
+_PLANNING = ("rebalance plan", "rebalance apply", "rebalance make-room", "rebalance status", "doctor", "top", "record")
 
 
 @asynccontextmanager

@@ -21,17 +21,21 @@ ENGINE_SECONDS = 15.0
 #: The same for a registry, if the image has no digest or could not be read.
 REGISTRY_SECONDS = 300.0
 _CONCURRENT_LOOKUPS = 4
+#: {image: (its facts or why there are none, when that expires)}
+RegistryLookups = dict[str, tuple[api.ImageFacts | str, float]]
 
 
 class ImageReader:
-    """Caches the facts of images. Errors of the connection to the Engine are `ExecutorError`s."""
+    """Caches the facts of images. Errors of the connection to the Engine are `ExecutorError`s.
 
-    def __init__(self, engine: Engine) -> None:
+    `lookups` holds the results from registries, which a later reader of the same swarm can reuse.
+    """
+
+    def __init__(self, engine: Engine, lookups: RegistryLookups | None = None) -> None:
         self._engine = engine
         #: {image: (its facts or the Engine's HTTP status, when that expires)}
         self._local: dict[str, tuple[api.ImageFacts | int, float]] = {}
-        #: {image: (its facts or why there are none, when that expires)}
-        self._remote: dict[str, tuple[api.ImageFacts | str, float]] = {}
+        self._remote = {} if lookups is None else lookups
 
     @property
     def facts(self) -> dict[str, api.ImageFacts]:
@@ -54,7 +58,8 @@ class ImageReader:
             else (await self._inspect(name), now + ENGINE_SECONDS)
             for name in sorted(images)
         }
-        self._remote = {name: found for name, found in self._remote.items() if name in self._local}
+        for name in self._remote.keys() - self._local.keys():
+            del self._remote[name]
 
     async def _inspect(self, name: str) -> api.ImageFacts | int:
         try:

@@ -6,6 +6,7 @@ ORAS handles the authentication. Its own requests are not used: they have no tim
 import hashlib
 import logging
 import os
+import warnings
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
@@ -89,7 +90,7 @@ def read_image_facts(image: str, architectures: Collection[str], engine_settings
     except (OSError, ValueError, AttributeError, TypeError, msgspec.DecodeError) as error:
         raise api.ExecutorError(f"the response of its registry is invalid ({type(error).__name__})") from error
     except docker.errors.DockerException as error:
-        raise api.ExecutorError(f"its name, or the credentials of docker login, cannot be read: {error}") from error
+        raise api.ExecutorError(f"its name cannot be read: {error}") from error
 
 
 class _ImageRepository:
@@ -170,8 +171,7 @@ class _ImageRepository:
         receiver = own if is_basic else urlsplit(parse_auth_header(challenge).realm or "")
         # Without TLS, anybody on the way could have named the token service.
         is_trusted = receiver.scheme == "https" if own.scheme == "https" else receiver.hostname == own.hostname
-        stored = docker.auth.load_config().resolve_authconfig(self._registry) if is_trusted else None
-        login = {key.lower(): value for key, value in (stored or {}).items()}
+        login = _read_login(self._registry) if is_trusted else {}
         backend = get_auth_backend("basic" if is_basic else "token", self._session, tls_verify=self._verify)
         if login.get("password"):
             backend.set_basic_auth(login.get("username", ""), login["password"])
@@ -189,6 +189,16 @@ class _ImageRepository:
             return False
         networks = self._engine_settings.get("InsecureRegistryCIDRs") or ()
         return address.is_loopback or any(address in ip_network(each, strict=False) for each in networks)
+
+
+def _read_login(registry: str) -> dict[str, str]:
+    """Return the credentials of `docker login`; none if their helper fails, since a public image needs none."""
+    try:
+        with warnings.catch_warnings(action="ignore"):  # It warns of a missing helper before it raises.
+            stored = docker.auth.load_config().resolve_authconfig(registry)
+    except docker.errors.DockerException:
+        return {}  # A private image then fails with the advice to log in.
+    return {key.lower(): value for key, value in (stored or {}).items()}
 
 
 def _to_digest(data: bytes) -> str:

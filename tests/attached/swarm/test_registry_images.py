@@ -94,6 +94,15 @@ async def test_another_host_cannot_request_the_credentials(registries, role, mon
     assert {given for _, given in other.requests} == {""}
 
 
+async def test_without_its_credential_helper_a_lookup_is_anonymous(registries, tmp_path):
+    own, _ = registries
+    own.challenge = f'Bearer realm="http://{own.host}/token"'
+    (tmp_path / "config.json").write_text('{"credsStore": "absent"}')
+    with pytest.raises(api.ExecutorError, match="status 401; try 'docker login"):
+        await read_volumes(own.push("1"))
+    assert own.requests[-1] == ("HEAD", "Bearer anonymous")
+
+
 async def test_the_architectures_of_the_nodes_count(registries):
     own, _ = registries
     names = ("amd64", "arm64", "s390x")
@@ -151,7 +160,11 @@ async def test_plans_and_workloads_have_the_volumes_from_the_registry(registries
     assert "--allow unknown-image' would move 2 tasks there" in status.advice
     assert f"docker pull on the manager for {unread['built']}" in status.advice
     async with model_engine(tmp_path, swarm) as address:
+        await asyncio.to_thread(read_swarm, address)
+        own.documents.clear()
+        own.requests.clear()
         trace = await asyncio.to_thread(read_swarm, address)
+    assert not own.requests, "the runs of an A/B test share their lookups"
     assert trace.about["unread_images"] == sorted(unread.values())
     assert [(kind.name, mount.target) for kind in trace.kinds for mount in kind.rules.task.container.mounts] == [
         ("db", "/data")

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from posixpath import normpath
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import numpy as np
@@ -32,8 +32,13 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
 
+if TYPE_CHECKING:
+    from swarmlab.edges.docker.image_reader import RegistryLookups
+
 NODES, SERVICES = "docker node inspect $(docker node ls -q)", "docker service inspect $(docker service ls -q)"
 TASKS = "docker inspect $(docker service ps -q $(docker service ls -q))"
+#: By Engine. Each run of an A/B test reads the swarm, and would exhaust the rate limit of a registry.
+_lookups: dict[str, "RegistryLookups"] = {}
 
 
 def read_swarm(address: str) -> Trace:
@@ -57,7 +62,7 @@ async def _read_trace(address: str) -> Trace:
         nodes, services, tasks = [await engine.get_json(path) for path in ("/nodes", "/services", "/tasks")]
         specs = (service["Spec"] for service in services if "Replicated" in service["Spec"]["Mode"])
         containers = [each for spec in specs if (each := spec["TaskTemplate"].get("ContainerSpec"))]
-        images, names = ImageReader(engine), {each["Image"] for each in containers}
+        images, names = ImageReader(engine, _lookups.setdefault(engine.url, {})), {each["Image"] for each in containers}
         await images.read_engine(names)
         await images.read_registries(map(_read_node, nodes))
     except EngineUnavailableError as error:
