@@ -57,6 +57,10 @@ _ROLLOUTS = (
     "Type the other lines while attach runs. The loop adds the scheduling gate to these Deployments, and so replaces "
     "their pods once. Keep its order: a single replica stays where its rollout puts it."
 )
+_NO_DEPLOYMENTS = (
+    "The export lacks Deployments, so the prediction assumes that all have yet to opt in, and can do so safely. For "
+    "their rollout commands, use 'kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json'."
+)
 _GATE_PATCH = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [{"name": GATE}]}}}})
 _DOCKER_KEEPS = (
     "There, a service cannot move for an hour after an update, nor if its image declares a volume or cannot be read. "
@@ -87,6 +91,8 @@ class WorkloadOrigin(NamedTuple):
     unread_images: tuple[str, ...] = ()
     #: The running workloads that should not opt in.
     staying_out: tuple[str, ...] = ()
+    #: Whether an export has pods without their Deployments, which say whether a rollout is needed and safe.
+    lacks_deployments: bool = False
 
 
 class _LiveArm(NamedTuple):
@@ -115,6 +121,7 @@ def find_origin(trace: Trace, platform: str = "") -> WorkloadOrigin:
         local_data=tuple(_list_local_data(trace)),
         staying_out=tuple(kind.name for kind in trace.kinds if read_lifecycle(kind.labels).stays_out),
         opt_ins=tuple(list_opt_ins(trace)),
+        lacks_deployments=bool(trace.about.get("lacks_deployments")),
         unread_images=tuple(trace.about.get("unread_images", ())),
     )
 
@@ -174,7 +181,7 @@ def write_commands(
         if lines and cluster == DOCKER_SWARM and origin.unread_images:
             lines = (*(shlex.join(["docker", "pull", image]) for image in origin.unread_images), *lines)
             needs.insert(0, _PULLS)
-        if lines and cluster == KUBERNETES and origin.opt_ins:
+        if lines and cluster == KUBERNETES and origin.opt_ins and not origin.lacks_deployments:
             lines += _write_opt_in(origin.opt_ins, pauses=live.mode == AUTO)
         found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
     return found
@@ -269,7 +276,8 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
         )
     if origin.staying_out:
         needs.append(f"Do not opt in {join_names(origin.staying_out)}: a rollout may lose data or cause downtime.")
-    return commands, [*needs, _ROLLOUTS if origin.opt_ins else _OPT_IN]
+    rollouts = _NO_DEPLOYMENTS if origin.lacks_deployments else _ROLLOUTS
+    return commands, [*needs, rollouts if origin.opt_ins else _OPT_IN]
 
 
 def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
     DOCKER,
     SWARMLAB,
     PlatformProfile,
+    list_own_placing_plugins,
     places_as,
 )
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, SEED, Arm, CandidateLimits, Run, name_arms
@@ -82,6 +83,8 @@ class ArmTraits(NamedTuple):
     needs_objective: bool = False
     #: Whether it moves no tasks, and places them otherwise than Docker does.
     only_places: bool = False
+    #: Names of the plugins that Docker's scheduler would ignore.
+    placing_plugins: tuple[str, ...] = ()
 
 
 class ConflictingSettings(api.InvalidSpec):
@@ -145,14 +148,15 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     if setting.metrics and (skipped := [name for name in rules.named_metrics if name in ESTIMATES]):
         raise ConflictingSettings(f"{skipped[0]} is both judged and skipped as an estimate, wanted: one of the two")
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
-    is_explicit, has_moves = bool(request.metrics or request.gates), any(own.moves_tasks for own in traits)
+    is_explicit, has_moves = (
+        bool(request.metrics or request.gates),
+        _is_about_moves(arms, traits, request.baseline_count),
+    )
     setting = with_platform(
         setting, request.platform, arms, request.baseline_count, is_explicit=is_explicit, has_moves=has_moves
     )
-    if setting.platform == DOCKER.name and (
-        names := [arm.label for arm, own in zip(arms, traits, strict=True) if own.only_places]
-    ):
-        notes.append(f"Docker places new tasks itself, so these results need {SWARMLAB.title}: {', '.join(names)}")
+    if setting.platform == DOCKER.name:
+        notes += _check_docker_arms(setting, arms, traits, request.baseline_count)
     return TrialPlan(
         arms=arms,
         baseline_count=request.baseline_count,
@@ -178,6 +182,42 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
             if own.placing and own.placing == traits[0].placing
         ),
     )
+
+
+def _is_about_moves(arms: Sequence[Arm], traits: Sequence[ArmTraits], baseline_count: int) -> bool:
+    """Return whether a Docker Swarm can run the baselines, and the arms differ in more than plugins for placement."""
+    if any(own.only_places for own in traits[:baseline_count]) or not any(own.moves_tasks for own in traits):
+        return False
+
+    def describe_mover(arm: Arm, own: ArmTraits) -> object:
+        others = {*own.placing_plugins} - {*own.moving_plugins}
+        parameters = {key: text for key, text in arm.parameters.items() if key.partition(".")[0] not in others}
+        return arm.strategy, arm.rebalance, own.moving_plugins, parameters, arm.cluster
+
+    movers = list(map(describe_mover, arms, traits))
+    return movers.count(movers[0]) < len(movers) or not any(own.placing_plugins for own in traits)
+
+
+def _check_docker_arms(
+    setting: Run, arms: Sequence[Arm], traits: Sequence[ArmTraits], baseline_count: int
+) -> list[str]:
+    """Return notes about code for placement, which Docker does not run. Raises ConflictingSettings."""
+    pairs, notes = [*zip(arms, traits, strict=True)], []
+    if names := [arm.label for arm, own in pairs if own.only_places]:
+        # The baseline would place by its own code, and the candidate by Docker's.
+        if any(own.only_places for own in traits[:baseline_count]) and any(own.moves_tasks for own in traits):
+            raise ConflictingSettings(
+                f"a Docker Swarm places new tasks itself, so it cannot run the baseline {names[0]}, wanted: "
+                f"--platform {SWARMLAB.name}, or another baseline"
+            )
+        notes.append(f"Docker places new tasks itself, so these results need {SWARMLAB.title}: {', '.join(names)}")
+    ignored = [arm.label for arm, own in pairs if own.moves_tasks and (own.placing_plugins or is_file(arm.strategy))]
+    if ignored and setting.follows_placer:
+        notes.append(
+            f"Docker places new tasks itself, so only the moves of {', '.join(ignored)} are tested; "
+            f"--platform {SWARMLAB.name} also tests placement"
+        )
+    return notes
 
 
 def _as_pool(workload: str) -> str:
@@ -307,6 +347,7 @@ def _load_traits(
             aim=host.strategy.aim,
             moves_tasks=can_move(host, settings),
             only_places=not (can_move(host, settings) or places_as(DOCKER, run, host)),
+            placing_plugins=list_own_placing_plugins(host),
             switches_machines=bool(host.hooks.powers),
             settings=settings,
             moving_plugins=host.registry.moving_plugins,

@@ -56,8 +56,8 @@ def with_platform(
 ) -> Run:
     """Return the setting with the platform on which these arms are compared.
 
-    Without `--platform`, that is swarmlab's own cluster if the workload's platform has no use for any arm, or if an arm
-    is from another commit, which may lack the profiles.
+    Without `--platform`, that is swarmlab's own cluster if the workload's platform only lets arms move tasks and the
+    test is not about that (`has_moves`), or if an arm is from another commit, which may lack the profiles.
     """
     if profile is None:
         return setting

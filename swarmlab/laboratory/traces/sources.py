@@ -275,7 +275,7 @@ def may_have_platform(workload: str) -> bool:
     """Return whether a source has a format for Docker or Kubernetes. Raises the errors of `open_trace`."""
     sources = (piece for joint, piece in split_workload(workload) if joint == "+" and piece)
     files = (piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS)
-    formats = ("stack", "docker", "kubernetes", "recording", "json")
+    formats = ("stack", "docker", "kubernetes", "recording", "json", "csv")
     return any(piece.partition(":")[0] == SWARM or _locate(piece)[0] in formats for piece in files)
 
 
@@ -382,6 +382,8 @@ def _locate(text: str) -> tuple[str, Path, str]:
         return GENERAL if has_arrivals else name, path, settings
     if "/" in word or "." in word or (not sign and "/" in text):
         raise api.NotFound(f"{text}: no such file or directory")
+    if word in FORMATS:
+        raise api.InvalidSpec(f"{word!r} is a format, wanted: the path of a file or directory, or {word}:PATH")
     known = [*FORMATS, SWARM, *GENERATORS]
     raise api.InvalidSpec(
         f"{word!r} is no file, format or generator{suggest_names(word, known)}, wanted: one of {', '.join(known)}"

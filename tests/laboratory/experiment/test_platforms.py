@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory import compare
-from swarmlab.laboratory.ab.platform_choice import with_platform
+from swarmlab.laboratory.ab.platform_choice import find_platform, with_platform
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
@@ -186,6 +186,43 @@ def test_docker_gets_no_gain_from_placement(fields, verdict, words):
     result = compare("app.yml", "3x4cpu/8GiB", **{"candidate": "rebalance", **fields})
     text = "\n".join([result.summary, *result.notes, *result.winner])
     assert (result.verdict, words in text, "swarmlab attach" in text) == (verdict, True, False), text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "code", "words"),
+    [
+        ("--plugin ./avoid.py --candidate rebalance", 0, "verdict: same"),
+        ("--baseline lasting --candidate lasting-moves", 0, "verdict: same"),
+        ("--baseline rebalance --candidate rebalance --candidate-plugin ./avoid.py", 1, "verdict: worse"),
+        ("--candidate rebalance --candidate-plugin ./avoid.py", 0, "only the moves of rebalance + avoid are tested"),
+        ("--baseline binpack --candidate rebalance --platform docker", 2, "cannot run the baseline binpack"),
+    ],
+)
+def test_on_docker_input_no_arm_wins_or_passes_because_its_placement_is_ignored(flags, code, words):
+    Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 6}}}")
+    Path("avoid.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\n"
+        "def swarmlab_filter(task, node): return not node.name.endswith('3')"
+    )
+    done = run_command(f"ab --workload app.yml --cluster 3x2cpu/4GiB --seeds 6 --jobs 1 {flags}".split())
+    text = " ".join((done.out + done.err).split())
+    assert (done.code, words in text, "swarmlab attach" in text) == (code, True, False), text
+
+
+@pytest.mark.slow
+def test_an_export_without_its_deployments_gets_no_loop_that_could_restart_a_database():
+    write_inventory("app.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+    out = " ".join(
+        run_command(["ab", "--workload=app.json", "--candidate=rebalance", "--seeds=6", "--jobs=1"]).out.split()
+    )
+    assert ("kubectl patch" in out, "kubectl get nodes,pods,deployments" in out) == (False, True), out
+
+
+def test_a_table_that_was_imported_from_manifests_keeps_its_platform():
+    write_inventory("app.json", deployment("web", 2))
+    assert run_command(["trace", "import", "app.json", "app.csv"]).code == 0
+    assert find_platform("", "app.csv", "2x4cpu/8GiB") is PROFILES["kubernetes"]
 
 
 @pytest.mark.slow

@@ -222,6 +222,7 @@ def test_invalid_machines_are_rejected(text: str, message: str) -> None:
     [
         ("", "no source, wanted: a file"),
         ("poison", "'poison' is no file, format or generator; did you mean 'poisson'"),
+        ("openb | first:5", "'openb' is a format, wanted: the path of a file or directory, or openb:PATH"),
         ("poisson:rate=5", "poisson: rate is '5', wanted: a rate such as 5/s"),
         ("poisson:rat=5/s", "poisson: unknown setting 'rat'; did you mean 'rate'"),
         ("poisson:tasks=1,tasks=2", "tasks is given twice"),

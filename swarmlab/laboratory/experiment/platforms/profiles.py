@@ -77,11 +77,16 @@ def choose_profile(name: str, trace: Trace | None) -> PlatformProfile:
     return SWARMLAB if source is DOCKER and trace.about.get("format") == "recording" else source
 
 
+def list_own_placing_plugins(host: Host) -> tuple[str, ...]:
+    """Return the plugins that affect placement, beside those that every cluster has and the sources of usage."""
+    usual = {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)}
+    return tuple(name for name in list_placing_plugins(host) if name not in usual)
+
+
 def places_as(profile: PlatformProfile, run: Run, host: Host) -> bool:
     """Return whether the arm has only the code that models the platform's own scheduler, beside its moves."""
-    plugins = {*list_placing_plugins(host)} - {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)}
     has_parameters = not run.rebalance and any("." not in key for key in run.parameters)
-    return run.strategy == profile.baseline and not (plugins or has_parameters or run.queue)
+    return run.strategy == profile.baseline and not (list_own_placing_plugins(host) or has_parameters or run.queue)
 
 
 def choose_placer(profile: PlatformProfile, run: Run, host: Host) -> str:
