@@ -77,7 +77,8 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
     files = select_stacks(path, skip) if has_many else [path]
     if len(files) == 1:
         overrides = options["override"].split(",") if "override" in options else []
-        return {files[0]: _read_services(files[0], options.get("name") or stack_name(str(files[0])), overrides, report)}
+        name = name_stacks(files)[files[0]] if skip else stack_name(str(files[0]))
+        return {files[0]: _read_services(files[0], options.get("name") or name, overrides, report)}
     if setting := next((key for key in ("name", "override") if key in options), ""):
         raise api.InvalidSpec(
             f"{path}: {len(files)} stacks, wanted: one for the setting {setting}, as in "

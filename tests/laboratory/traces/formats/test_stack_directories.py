@@ -141,3 +141,14 @@ def test_usage_finds_a_stack_under_the_whole_name_of_its_file():
 def test_a_name_without_further_directories_stays():
     here = Path.cwd().name.replace("_", "-")
     assert [*name_stacks([Path("stack.yml"), Path(f"a/{here}/stack.yml")]).values()] == [here, f"a-{here}"]
+
+
+def test_a_stack_keeps_its_name_if_all_others_are_skipped():
+    write({"a-stack.yml": WEB, "b-stack.yml": WEB})
+    assert list_services("stack:lab?skip=b-stack.yml") == ["a_web"]
+
+
+def test_an_override_that_only_adds_a_volume_is_not_dropped():
+    write({"a.yml": WEB, "a.override.yml": "services: {web: {volumes: ['/srv:/data']}}"})
+    with pytest.raises(InvalidSpec, match=r"a\.override\.yml"):
+        open_trace("lab")
