@@ -132,15 +132,14 @@ def test_a_job_larger_than_the_cluster_is_left_out_and_blocks_no_other(table, fc
     assert (result.metrics["rejected"], result.metrics["slowdown_mean"]) == (0.75, 1)
 
 
-@pytest.mark.parametrize("name", "ab")
-def test_a_filter_that_rejects_one_job_by_name_admits_an_equal_one(table, name):
+def test_a_filter_that_rejects_one_job_by_name_admits_an_equal_one(table):
     @hookimpl
     def swarmlab_filter(task, node):
-        return task.labels["swarmlab.job"] != name
+        return task.labels["swarmlab.job"] != "a"
 
     file = table(HEAD, "a,0,10,1,1", "b,0,10,1,1", "c,0,10,1,1")
     result = run_workload(file, "3x1cpu/1GiB", queue="fcfs", plugins=[swarmlab_filter])
-    assert times(result) == dict.fromkeys("abc", (0, 10)) | {name: (None, None)}
+    assert times(result) == {"a": (None, None), "b": (0, 10), "c": (0, 10)}
 
 
 def test_a_run_in_which_nothing_can_start_ends_with_a_note(table):

@@ -79,15 +79,18 @@ def find_rejected(
         objects = (_run_service(kind, nodes if name in running else ()) for name, kind in services.items())
         return empty_view(nodes, chain.from_iterable(objects), host, EPOCH)
 
-    names = []
+    admitted, names = set[object](), []
     for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
         if arrives[first] and not rejected.mask[first]:
-            # A filter may read the job's name, so the result for one job says nothing about an equal one.
-            is_admitted = all(
+            parts = Counter(trace.kind[first:after].tolist()).items()
+            key = (*parts, job.user, job.queue, job.priority, job.requested)
+            # Only an admission is reused for equal jobs, since a filter may reject one by its name.
+            if key in admitted or all(
                 any(_is_allowed(job, trace.kinds[kind], specs[kind], count, view_with(each)) for each in choices)
-                for kind, count in Counter(trace.kind[first:after].tolist()).items()
-            )
-            if not is_admitted:
+                for kind, count in parts
+            ):
+                admitted.add(key)
+            else:
                 rejected.mask[first:after] = True
                 names.append(job.name)
     if not names:
