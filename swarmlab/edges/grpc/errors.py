@@ -39,6 +39,7 @@ CODES: dict[type[api.SwarmlabError], Code] = {
     api.ProposalUnknown: Code.DEADLINE_EXCEEDED,
     api.PluginError: Code.INTERNAL,
     api.UnknownPlugin: Code.INVALID_ARGUMENT,
+    api.MetricUnavailable: Code.INTERNAL,
     api.ExecutorError: Code.INTERNAL,
     api.StateError: Code.INTERNAL,
     api.Locked: Code.FAILED_PRECONDITION,

@@ -12,6 +12,7 @@ from swarmlab.api import (
     ExecutorError,
     Forbidden,
     InvalidSpec,
+    MetricUnavailable,
     NameConflict,
     NotFound,
     NotLeader,
@@ -47,6 +48,7 @@ EVERY = [
     UnknownPlugin("sprad", "m", ("spread", "random")),
     ExecutorError("m", temporary=True, exit_code=0),
     ExecutorError("m"),
+    MetricUnavailable("m"),
     StateError("m"),
 ]
 
