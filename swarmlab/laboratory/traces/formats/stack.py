@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from copy import copy
 from functools import partial
 from pathlib import Path
 
@@ -37,6 +38,7 @@ _UNUSED_KEYS = {
     *(REFUSED_KEYS.keys() - {"extends", "gpus", "volumes_from", "volume_driver", "provider"}),
 }
 _DECIDING = re.compile(r"\.(deploy\.(placement|resources|mode|replicas)|x-swarmlab-affinity)")
+_REQUIRED = re.compile(r"(?<!\$)\$\{(\w+):?\?[^{}]*\}")
 #: A stack, and {service: its container_name}.
 _ReadStack = tuple[Stack, dict[str, str]]
 
@@ -135,12 +137,36 @@ def _without_unused_keys(root: Section) -> yaml.Node:
                 texts["hostname"] = "{{.Task.Slot}}"
             to_node = partial(yaml.ScalarNode, "tag:yaml.org,2002:str", start_mark=item.node.start_mark)
             added = [(to_node(name), to_node(text)) for name, text in texts.items()]
-            kept = [pair for own, pair in item.section().nodes().items() if own not in _UNUSED_KEYS]
-            pairs.append((keys[key][0], to_mapping(item.section(), [*kept, *added])))
+            kept = {own: pair for own, pair in _with_optional_labels(item.section()).items() if own not in _UNUSED_KEYS}
+            if "deploy" in kept and (deploy := item.section()["deploy"]).is_mapping:
+                kept["deploy"] = (
+                    kept["deploy"][0],
+                    to_mapping(deploy.section(), _with_optional_labels(deploy.section()).values()),
+                )
+            pairs.append((keys[key][0], to_mapping(item.section(), [*kept.values(), *added])))
     top = {key: pair for key, pair in root.nodes().items() if key not in ("secrets", "configs")}
     if "services" in top:
         top["services"] = top["services"][0], to_mapping(services, pairs)
     return to_mapping(root, top.values())
+
+
+def _with_optional_labels(section: Section) -> dict[str, tuple[yaml.Node, yaml.Node]]:
+    """Return the entries, with labels in which `${NAME?}` may be unset. A proxy's need domains and passwords."""
+
+    def relax(value: yaml.Node, key: yaml.Node) -> yaml.Node:
+        if not isinstance(value.value, str) or str(key.value).startswith("swarmlab."):
+            return value
+        return yaml.ScalarNode(value.tag, _REQUIRED.sub(r"${\1}", value.value), value.start_mark)
+
+    entries = dict(section.nodes())
+    if "labels" in entries:
+        key, labels = entries["labels"][0], copy(entries["labels"][1])
+        if isinstance(labels, yaml.SequenceNode):
+            labels.value = [relax(each, each) for each in labels.value]
+        elif isinstance(labels, yaml.MappingNode):
+            labels.value = [(name, relax(value, name)) for name, value in labels.value]
+        entries["labels"] = key, labels
+    return entries
 
 
 def _reads_slot(service: Section) -> bool:

@@ -152,3 +152,18 @@ def test_an_override_that_only_adds_a_volume_is_not_dropped():
     write({"a.yml": WEB, "a.override.yml": "services: {web: {volumes: ['/srv:/data']}}"})
     with pytest.raises(InvalidSpec, match=r"a\.override\.yml"):
         open_trace("lab")
+
+
+@pytest.mark.parametrize("form", ["['{}=a${{DOMAIN?not set}}']", "{{{}: 'a${{DOMAIN:?not set}}'}}"])
+def test_only_labels_of_swarmlab_need_their_required_variables(form, monkeypatch):
+    def read(key):
+        labels = f"labels: {form.format(key)}"
+        write({"a.yml": f"services: {{web: {{image: nginx, {labels}, deploy: {{{labels}}}}}}}"})
+        return open_trace("lab").kinds[0].labels[key]
+
+    monkeypatch.delenv("DOMAIN", raising=False)
+    assert read("traefik.rule") == "a"
+    with pytest.raises(InvalidSpec, match="required variable DOMAIN"):
+        read("swarmlab.rebalance")
+    monkeypatch.setenv("DOMAIN", "b")
+    assert read("traefik.rule") == "ab"
