@@ -72,6 +72,8 @@ class Kube(Strategy):
             NodeResourcesBalancedAllocation has another formula.
         fit: Scoring strategy of NodeResourcesFit: LeastAllocated, MostAllocated or RequestedToCapacityRatio.
         shape: For RequestedToCapacityRatio: "PERCENT=SCORE,...", with scores from 0 to 10.
+        ties: `random`, or `paired`: the drawn node gives way to the first best one with the same size and load. Other
+            strategies prefer that node too, which reduces the noise in an A/B test.
     """
 
     name = "kube"
@@ -79,7 +81,12 @@ class Kube(Strategy):
     places_in_order = True
 
     def __init__(
-        self, zone: str = "zone", version: str = "", fit: str = "LeastAllocated", shape: str = "0=0,100=10"
+        self,
+        zone: str = "zone",
+        version: str = "",
+        fit: str = "LeastAllocated",
+        shape: str = "0=0,100=10",
+        ties: str = "random",
     ) -> None:
         fits: dict[str, FitFunction] = {
             "LeastAllocated": kube_scores.least_allocated,
@@ -88,7 +95,9 @@ class Kube(Strategy):
         }
         if fit not in fits:
             raise PluginError(self.name, "", f"fit is {fit!r}, wanted one of {', '.join(fits)}")
-        self._fit = fits[fit]
+        if ties not in ("random", "paired"):
+            raise PluginError(self.name, "", f"ties is {ties!r}, wanted random or paired")
+        self._fit, self._is_paired = fits[fit], ties == "paired"
         self._version = _parse_version(version) if version else None
         self._last_step: _LastStep | None = None
         self._zone = zone if zone.startswith(("node.", "engine.")) else f"node.labels.{zone}"
@@ -124,7 +133,7 @@ class Kube(Strategy):
             feasible = view.capacity(group) > 0
             if not feasible.any():
                 return None
-            chosen = _draw_best(_total(scores, feasible), feasible, view)
+            chosen = self._draw_best(_total(scores, feasible), feasible, view)
             self._last_step = _LastStep(group, view.nodes.mark, chosen, scores)
             return Placement(group.id, np.array([chosen]), np.ones(1, np.int64))
         counts = np.zeros(len(view.nodes), np.int64)
@@ -133,7 +142,7 @@ class Kube(Strategy):
             room, scores = view.capacity(group).copy(), self.pod_scores(group, view)
             for _ in range(min(group.count, int(room.sum()))):
                 feasible = room > 0
-                chosen = _draw_best(_total(scores, feasible), feasible, view)
+                chosen = self._draw_best(_total(scores, feasible), feasible, view, counts)
                 scores.add_task(chosen)
                 counts[chosen] += 1
                 room[chosen] -= 1
@@ -142,11 +151,25 @@ class Kube(Strategy):
             feasible = view.capacity(one) > 0
             if not feasible.any():
                 break
-            chosen = _draw_best(-self.rank(one, view), feasible, view)
+            chosen = self._draw_best(-self.rank(one, view), feasible, view)
             counts[chosen] += 1
             if group.count > 1:
                 view = view.after(Placement(group.id, np.array([chosen]), np.ones(1, np.int64)))
         return Placement.of(group.id, counts) if counts.any() else None
+
+    def _draw_best(self, scores: Ints | Floats, feasible: Flags, view: ClusterView, added: Ints | None = None) -> int:
+        """Return one of the feasible nodes with the highest score. `added`: the tasks that the view lacks."""
+        usable, nodes = np.flatnonzero(feasible), view.nodes
+        scores = scores[usable]
+        best = usable[scores == scores.max()]
+        drawn = best[view.rng.randrange(len(best))]
+        if not self._is_paired:
+            return int(drawn)
+        # Taking the first of all best nodes would pile up small tasks, which seldom change an integer score.
+        columns = nodes.cpu_total, nodes.memory_total, nodes.cpu_free, nodes.memory_free, nodes.tasks
+        for column in columns if added is None else (*columns, added):
+            best = best[column[best] == column[drawn]]
+        return int(best[0])
 
     def _next_scores(self, group: Group, view: ClusterView) -> PodScores | None:
         """Return the scores of a single pod; None if plugins score, too.
@@ -214,14 +237,6 @@ def _total(scores: PodScores, feasible: Flags) -> Ints:
     for plugin, values in scores.by_plugin(feasible).items():
         total += WEIGHTS[plugin] * values
     return total
-
-
-def _draw_best(scores: Ints | Floats, feasible: Flags, view: ClusterView) -> int:
-    """Return one of the feasible nodes with the highest score."""
-    usable = np.flatnonzero(feasible)
-    scores = scores[usable]
-    best = usable[scores == scores.max()]
-    return int(best[view.rng.randrange(len(best))])
 
 
 def _parse_version(text: str) -> tuple[int, ...]:

@@ -55,7 +55,7 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
         return ""
     text = f"{first}: it found no node that a move should refill or relieve."
     if runs[0].run.platform == KUBERNETES:
-        text += " Pods of StatefulSets, and pods with local data, are not movable."
+        text += " StatefulSets, local data and disruption budgets can also prevent moves."
     if not any(run.has_outages for run in runs):
         text += f" No machine failed; to compare that, add '{_FAILURES}' to the workload."
     return text

@@ -274,7 +274,7 @@ def describe_change(effect: MetricChange) -> str:
 
 def format_amount(value: float) -> str:
     """Format a number for a sentence: with three digits, or as a whole number from 100 on."""
-    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{round(value, 12):.3g}"  # Rounding errors count as 0.
 
 
 def join_texts(texts: Sequence[str], last: str = " and ") -> str:

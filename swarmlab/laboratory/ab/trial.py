@@ -257,6 +257,15 @@ class Trial:
             plugin_notes=tuple(filter(notes.get, notes)),
         )
 
+    def _had_nothing_to_move(self, baseline: Arm, candidate: Arm, runs: list[tuple[RunResult, RunResult]]) -> bool:
+        """Return whether rebalancing was tested on a real platform without an event that it would respond to."""
+        movers = self.plan.rebalancing_arms
+        if not self.plan.setting.follows_placer or baseline.name in movers or candidate.name not in movers:
+            return False
+        return not any(
+            run.has_outages or run.metrics.get("moves") or run.held_back.list_standstill() for _, run in runs
+        )
+
     def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
         """Return the waits of the groups at each seed; nothing unless all of these runs have them."""
         waits = self._waits[arm]
@@ -334,6 +343,8 @@ class Trial:
             and reasons.missing_load
         ):
             doubts.append(f"this says little, since {reasons.missing_load}")
+        elif comparison.verdict == SAME and self._had_nothing_to_move(baseline, candidate, runs):
+            doubts.append("no node failed in this workload")
         if replay is not None and replay.objection:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
             comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")

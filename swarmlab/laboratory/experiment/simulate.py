@@ -37,7 +37,7 @@ from swarmlab.laboratory.experiment.job_metrics import (
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
-from swarmlab.laboratory.experiment.platforms.profiles import choose_placer, choose_profile
+from swarmlab.laboratory.experiment.platforms.profiles import choose_placer, choose_profile, find_parameters
 from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
@@ -72,6 +72,7 @@ from swarmlab.laboratory.traces.start_nodes import redeploy
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     ONLY_FOR_QUEUES,
+    STACK_SERVICES,
     SkippedRows,
     amounts,
     describe_late_start,
@@ -216,7 +217,7 @@ def open_host(
         host = load_simulation_host(
             strategy or run.strategy,
             run.plugins,
-            run.parameters,
+            find_parameters(run),
             queue=run.queue,
             rebalance=run.rebalance,
             regret=run.regret,
@@ -405,7 +406,8 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
             f"{trace.name} has no task, wanted: a workload with tasks" + (f"; {hints}" if hints else "")
         )
     if not trace.machines:
-        raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
+        shape = "3x4cpu/8GiB" if STACK_SERVICES in trace.about else "100x16cpu/64GiB"
+        raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as --cluster {shape}")
     _refuse_uncalled_hooks(host, "swarmlab_power", "swarmlab_measure")
     notes = [*notes, *check_machines(trace.machines, host)]
     if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=needs_meter(trace, host))):

@@ -35,6 +35,7 @@ WAITS_TITLE = "mean waits in seconds"
 
 def format_number(value: float) -> str:
     """Format a number with three digits, or as a whole number from 100 on, so that tables fit a terminal."""
+    value = round(value, 12)  # Rounding errors count as 0.
     if value == int(value) or abs(value) >= 100:
         return f"{value:,.0f}" if abs(value) < 1e9 else f"{value:.2e}"
     return f"{value:.3g}"

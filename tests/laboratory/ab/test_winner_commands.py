@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from command_line import run_command
+from kubernetes_builders import deployment
 from laboratory.measured_clusters import replicas, to_node, to_pod, write_inventory, write_log
 
 from swarmlab import api
@@ -189,7 +190,8 @@ def run_ab(*words):
 
 
 def test_each_report_ends_with_the_command():
-    write_inventory("c.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
+    pods = (to_pod(f"web-{number}", "a") for number in range(4))
+    write_inventory("c.json", to_node("a"), to_node("b"), deployment("web", 4), *pods)
     folder = "/mnt/<b>```&"
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
@@ -265,6 +267,8 @@ def test_a_verdict_same_says_why():
     idle = compare("app.yml", "2x1cpu/1GiB", candidate="rebalance", seeds=6)
     assert "it found no node that a move should refill or relieve. No machine failed" in idle.summary
     assert not idle.winner
+    Path("sized.yml").write_text("services: {web: {image: web, deploy: {resources: {reservations: {cpus: '0.1'}}}}}")
+    assert "no node failed" in compare("sized.yml", "1x1cpu/1GiB", candidate="rebalance", seeds=6).summary
     near = compare("app.yml", "3x1cpu/1GiB", candidate="least-allocated", metrics="imbalance_cpu", seeds=6)
     assert near.verdict == "same"
     assert "Each judged metric has the same mean in both arms, and no other placement was seen." in near.summary

@@ -3,6 +3,7 @@
 from collections import Counter
 from pathlib import Path
 
+import numpy as np
 import pytest
 from command_line import run_command
 from kubernetes_builders import deployment
@@ -10,7 +11,7 @@ from laboratory.measured_clusters import to_node, to_pod, write_inventory
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory import compare
+from swarmlab.laboratory import compare, run_workload
 from swarmlab.laboratory.ab.platform_choice import find_platform, with_platform
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
@@ -217,6 +218,32 @@ def test_an_export_without_its_deployments_gets_no_loop_that_could_restart_a_dat
         run_command(["ab", "--workload=app.json", "--candidate=rebalance", "--seeds=6", "--jobs=1"]).out.split()
     )
     assert ("kubectl patch" in out, "kubectl get nodes,pods,deployments" in out) == (False, True), out
+
+
+@pytest.mark.slow
+def test_failures_hit_the_same_pods_in_arms_that_place_alike():
+    write_inventory("app.json", deployment("web"), deployment("db") | {"kind": "StatefulSet"})
+    flags = "--cluster=3x2cpu/4GiB", "--candidate=rebalance", "--seeds=12", "--jobs=1"
+    out = run_command(["ab", "--workload=app.json | failures:mtbf=8h,mttr=2m", *flags]).out
+    assert "verdict: same" in out
+    assert "differs at" not in out
+
+
+def test_paired_ties_do_not_pile_up_small_pods():
+    """The integer scores tie for all of them, so the first best node would get all."""
+    workload = "services:count=12,replicas=1,cpu=0.001,memory=1MiB"
+    imbalance = {
+        ties: np.mean(
+            [
+                run_workload(
+                    workload, "3x64cpu/256GiB", "kube", parameters={"ties": ties}, seed=seed, skip_estimates=True
+                ).metrics["imbalance_tasks"]
+                for seed in range(40)
+            ]
+        )
+        for ties in ("random", "paired")
+    }
+    assert imbalance["paired"] == pytest.approx(imbalance["random"], rel=0.25)
 
 
 def test_a_table_that_was_imported_from_manifests_keeps_its_platform():

@@ -1,5 +1,6 @@
 """The profile of each platform, and the choice of one for a workload and an arm."""
 
+from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
 from swarmlab import api
@@ -75,6 +76,12 @@ def choose_profile(name: str, trace: Trace | None) -> PlatformProfile:
     source = find_source(trace) or SWARMLAB
     # swarmlab's own cluster runs stacks, too.
     return SWARMLAB if source is DOCKER and trace.about.get("format") == "recording" else source
+
+
+def find_parameters(run: Run) -> Mapping[str, str]:
+    """Return the parameters of a run. As the model of the platform, `kube` breaks ties as other arms do."""
+    is_model = run.follows_placer and (run.platform, run.strategy) == (KUBE.name, KUBE.baseline)
+    return {"ties": "paired", **run.parameters} if is_model else run.parameters
 
 
 def list_own_placing_plugins(host: Host) -> tuple[str, ...]:
