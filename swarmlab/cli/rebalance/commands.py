@@ -321,6 +321,9 @@ async def set(options: argparse.Namespace) -> None:  # noqa: A001 - the word of 
         if "mode" in given and (await client.status()).attached:
             remedy = "change its flags, or use 'swarmlab rebalance pause'"
             print_line(f"Warning: the mode lasts only until 'swarmlab attach' restarts; {remedy}", error=True)
+        elif found.mode == "trial" and not found.storage_error and (await client.status()).attached:
+            scope = "also to one that moves tasks; to try a setting in this dry run alone, use the flags of 'attach'"
+            print_line(f"Warning: settings apply to each 'swarmlab attach' of this cluster, {scope}", error=True)
     _warn_if_not_shared(found)
     for key in given:
         print(f"{key}={found.settings.get(key, given[key])}")
