@@ -31,7 +31,10 @@ def a_node(
     address: str = "",
     **more: Any,
 ) -> api.Node:
-    """Return a node, by default ready and active. If `plugins` and `engine` are None, it has no engine description."""
+    """Return a node, by default ready and active. `generic` has other resources, such as `"gpu=2"`.
+
+    If `plugins` and `engine` are None, it has no engine description.
+    """
     resources = api.Resources(int(cpus * CPU), memory, api.parse_generic_resources(generic) if generic else ())
     known = plugins is not None or engine is not None
     about = api.EngineDescription(
