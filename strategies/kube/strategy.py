@@ -72,8 +72,8 @@ class Kube(Strategy):
             NodeResourcesBalancedAllocation has another formula.
         fit: Scoring strategy of NodeResourcesFit: LeastAllocated, MostAllocated or RequestedToCapacityRatio.
         shape: For RequestedToCapacityRatio: "PERCENT=SCORE,...", with scores from 0 to 10.
-        ties: `random`, or `paired`: the drawn node gives way to the first best one with the same size and load. Other
-            strategies prefer that node too, which reduces the noise in an A/B test.
+        ties: `random`, or `paired`: of several empty nodes with the same size and labels, take the first. Other
+            strategies do that too, which reduces the noise in an A/B test.
     """
 
     name = "kube"
@@ -162,14 +162,15 @@ class Kube(Strategy):
         usable, nodes = np.flatnonzero(feasible), view.nodes
         scores = scores[usable]
         best = usable[scores == scores.max()]
-        drawn = best[view.rng.randrange(len(best))]
+        drawn = int(best[view.rng.randrange(len(best))])
         if not self._is_paired:
-            return int(drawn)
-        # Taking the first of all best nodes would pile up small tasks, which seldom change an integer score.
-        columns = nodes.cpu_total, nodes.memory_total, nodes.cpu_free, nodes.memory_free, nodes.tasks
-        for column in columns if added is None else (*columns, added):
-            best = best[column[best] == column[drawn]]
-        return int(best[0])
+            return drawn
+        # Only these nodes are interchangeable. Preferring the first of any others would bias the placement.
+        is_empty = nodes.tasks == 0 if added is None else nodes.tasks + added == 0
+        size = nodes.cpu_total[drawn], nodes.memory_total[drawn]
+        twins = best[is_empty[best] & (nodes.cpu_total[best] == size[0]) & (nodes.memory_total[best] == size[1])]
+        candidates = twins.tolist() if is_empty[drawn] else ()
+        return next((at for at in candidates if nodes[at].labels == nodes[drawn].labels), drawn)
 
     def _next_scores(self, group: Group, view: ClusterView) -> PodScores | None:
         """Return the scores of a single pod; None if plugins score, too.

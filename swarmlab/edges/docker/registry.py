@@ -6,7 +6,6 @@ ORAS handles the authentication. Its own requests are not used: they have no tim
 import hashlib
 import logging
 import os
-import warnings
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
@@ -194,10 +193,9 @@ class _ImageRepository:
 def _read_login(registry: str) -> dict[str, str]:
     """Return the credentials of `docker login`; none if their helper fails, since a public image needs none."""
     try:
-        with warnings.catch_warnings(action="ignore"):  # It warns of a missing helper before it raises.
-            stored = docker.auth.load_config().resolve_authconfig(registry)
+        stored = docker.auth.load_config().resolve_authconfig(registry)
     except docker.errors.DockerException:
-        return {}  # A private image then fails with the advice to log in.
+        return {}  # The library warns of a missing helper, and a private image fails with the advice to log in.
     return {key.lower(): value for key, value in (stored or {}).items()}
 
 

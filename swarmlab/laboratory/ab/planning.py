@@ -184,9 +184,22 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     )
 
 
+def _find_unfair_arm(arms: Sequence[Arm], traits: Sequence[ArmTraits], baseline_count: int) -> Arm | None:
+    """Return an arm that would keep its own placement on Docker, although the rival that moves tasks loses the same.
+
+    That is a baseline, or a candidate that shares a plugin with such a rival.
+    """
+    movers = [own for own in traits if own.moves_tasks]
+    ignored = {name for own in movers for name in own.placing_plugins}
+    for place, (arm, own) in enumerate(zip(arms, traits, strict=True)):
+        if movers and own.only_places and (place < baseline_count or ignored.intersection(own.placing_plugins)):
+            return arm
+    return None
+
+
 def _is_about_moves(arms: Sequence[Arm], traits: Sequence[ArmTraits], baseline_count: int) -> bool:
-    """Return whether a Docker Swarm can run the baselines, and the arms differ in more than plugins for placement."""
-    if any(own.only_places for own in traits[:baseline_count]) or not any(own.moves_tasks for own in traits):
+    """Return whether a Docker Swarm treats the arms alike, and they differ in more than plugins for placement."""
+    if _find_unfair_arm(arms, traits, baseline_count) or not any(own.moves_tasks for own in traits):
         return False
 
     def describe_mover(arm: Arm, own: ArmTraits) -> object:
@@ -203,13 +216,11 @@ def _check_docker_arms(
 ) -> list[str]:
     """Return notes about code for placement, which Docker does not run. Raises ConflictingSettings."""
     pairs, notes = [*zip(arms, traits, strict=True)], []
+    if unfair := _find_unfair_arm(arms, traits, baseline_count):
+        raise ConflictingSettings(
+            f"Docker places new tasks itself, so it cannot run {unfair.label}, wanted: --platform {SWARMLAB.name}"
+        )
     if names := [arm.label for arm, own in pairs if own.only_places]:
-        # The baseline would place by its own code, and the candidate by Docker's.
-        if any(own.only_places for own in traits[:baseline_count]) and any(own.moves_tasks for own in traits):
-            raise ConflictingSettings(
-                f"a Docker Swarm places new tasks itself, so it cannot run the baseline {names[0]}, wanted: "
-                f"--platform {SWARMLAB.name}, or another baseline"
-            )
         notes.append(f"Docker places new tasks itself, so these results need {SWARMLAB.title}: {', '.join(names)}")
     ignored = [arm.label for arm, own in pairs if own.moves_tasks and (own.placing_plugins or is_file(arm.strategy))]
     if ignored and setting.follows_placer:

@@ -10,7 +10,7 @@ from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.hook_implementations import hooks_of
 
 #: Hooks that change no placement, and no job.
-_NOT_PLACING = frozenset({"swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
+_NOT_PLACING = frozenset({"swarmlab_add_options", "swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
 
 
 def can_move(host: Host, settings: Mapping[str, str]) -> bool:

@@ -84,6 +84,8 @@ class TaskCounter:
         self._warmup_placements = 0
         #: Current number of pending tasks.
         self.waiting = 0
+        #: Services whose tasks are being replaced like for like. Their placements would dilute the waits.
+        self.uncounted = set[api.ServiceId]()
 
     @property
     def has_placed(self) -> bool:
@@ -114,7 +116,7 @@ class TaskCounter:
                     self.waiting += _is_pending(new) - _is_pending(old)
                 if state is before:
                     continue
-                if before < _ASSIGNED <= state < _COMPLETE:
+                if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
                     created = new.meta.created_at or api.Instant(0)
                     self._created.append(created)
                     self._wait_times.append((new.meta.updated_at or created) - created)
@@ -213,7 +215,7 @@ class RunMetrics:
             self.arm_recorder = ArmRecorder(cluster, end)
         self._reason_recorder = ReasonRecorder(cluster, run.warmup) if run.reasons else None
         self._begun = time.perf_counter()
-        self._task_counter = TaskCounter()
+        self.task_counter = TaskCounter()
         #: Number of moves during the warm-up.
         self._moves_before = 0
         self._load = LoadSeries(TypicalTasks(specs, counts), all_series=run.all_series)
@@ -249,7 +251,7 @@ class RunMetrics:
 
     def on_commit(self, event: Committed) -> None:
         """Update the metrics with a commit."""
-        self._task_counter.on_commit(event)
+        self.task_counter.on_commit(event)
         if self._reason_recorder is not None:
             self._reason_recorder.on_commit(event)
         self._has_changed = True
@@ -258,16 +260,16 @@ class RunMetrics:
 
     def count_placements(self, placements: Sequence[tuple[int, int]], pool: PoolLoad) -> None:
         """Update the metrics of a run without commits: (creation, placement) of new tasks, and the present load."""
-        self._task_counter.add_placements(placements)
-        self._task_counter.waiting, self._pool = pool.waiting, pool
+        self.task_counter.add_placements(placements)
+        self.task_counter.waiting, self._pool = pool.waiting, pool
 
     def count_started(self, tasks: int) -> None:
         """Count the tasks that run at the start as placed then, without a wait."""
-        self._task_counter.add_placements([(self._events.start, self._events.start)] * tasks)
+        self.task_counter.add_placements([(self._events.start, self._events.start)] * tasks)
 
     def count_restarts(self, tasks: int) -> None:
         """Count running tasks that were deleted to start again, which no commit shows."""
-        self._task_counter.restarts += tasks
+        self.task_counter.restarts += tasks
 
     def continue_sampling(self) -> None:
         """Sample after `end`, too. At twice `SAMPLE_COUNT` samples, half are dropped and the interval doubles."""
@@ -281,7 +283,7 @@ class RunMetrics:
         self._schedule((len(self._samples) + self._rng.random()) * self._interval, sample)
 
     def _end_warmup(self) -> None:
-        self._task_counter.end_warmup()
+        self.task_counter.end_warmup()
         self._moves_before = self._cluster.moves
 
     def _evaluate_next_plan(self) -> None:
@@ -289,7 +291,7 @@ class RunMetrics:
         self._host.evaluator.paused = False
 
     def _sample(self) -> None:
-        values = {"waiting": float(self._task_counter.waiting), "moves": float(self._cluster.moves)}
+        values = {"waiting": float(self.task_counter.waiting), "moves": float(self._cluster.moves)}
         if self._pool is not None:
             load, heat = self._sample_pool(self._pool)
             values["tasks"] = float(self._pool.running)
@@ -301,9 +303,9 @@ class RunMetrics:
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._events.now - self._events.start) / 1e9
-        if self._task_counter.has_placed:
+        if self.task_counter.has_placed:
             self._custom.sample(at)
-        self._samples.append(ClusterSample(at, heat, load, values, is_early=not self._task_counter.has_placed))
+        self._samples.append(ClusterSample(at, heat, load, values, is_early=not self.task_counter.has_placed))
         self._has_changed = False
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
@@ -383,7 +385,7 @@ class RunMetrics:
         warm = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9]
         later = [place for place in warm if not self._samples[place].is_early] or warm or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
-        metrics |= self._task_counter.metrics(list_wanted_tasks(self._cluster), events.start, run.warmup, events.now)
+        metrics |= self.task_counter.metrics(list_wanted_tasks(self._cluster), events.start, run.warmup, events.now)
         metrics |= self.read_usage()
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)

@@ -27,7 +27,7 @@ _CONTROLLER = re.compile(
 _START = 1 << 16
 _ENDINGS = (".json", ".yaml", ".yml")
 #: The settings of dashboards and proxies have `services`, too, but none of these keys.
-_SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include|volumes)["']? *:""")
+_SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include|volumes|ports)["']? *:""")
 
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):

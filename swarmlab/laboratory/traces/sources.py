@@ -275,8 +275,16 @@ def may_have_platform(workload: str) -> bool:
     """Return whether a source has a format for Docker or Kubernetes. Raises the errors of `open_trace`."""
     sources = (piece for joint, piece in split_workload(workload) if joint == "+" and piece)
     files = (piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS)
-    formats = ("stack", "docker", "kubernetes", "recording", "json", "csv")
-    return any(piece.partition(":")[0] == SWARM or _locate(piece)[0] in formats for piece in files)
+    return any(piece.partition(":")[0] == SWARM or _may_have_platform(*_locate(piece)[:2]) for piece in files)
+
+
+def _may_have_platform(form: str, path: Path) -> bool:
+    from swarmlab.laboratory.traces.formats.detection import GENERAL, START
+    from swarmlab.laboratory.traces.text_files import read_text
+
+    if form == GENERAL:  # Only its labels can name a platform, and a table may be large.
+        return path.is_file() and "labels" in read_text(path, START).partition("\n")[0]
+    return form in ("stack", "docker", "kubernetes", "recording", "json")
 
 
 def _has_only_manifests(trace: Trace) -> bool:

@@ -94,6 +94,7 @@ async def test_another_host_cannot_request_the_credentials(registries, role, mon
     assert {given for _, given in other.requests} == {""}
 
 
+@pytest.mark.filterwarnings("ignore:docker-credential-absent not installed")
 async def test_without_its_credential_helper_a_lookup_is_anonymous(registries, tmp_path):
     own, _ = registries
     own.challenge = f'Bearer realm="http://{own.host}/token"'

@@ -3,7 +3,6 @@
 from collections import Counter
 from pathlib import Path
 
-import numpy as np
 import pytest
 from command_line import run_command
 from kubernetes_builders import deployment
@@ -11,7 +10,8 @@ from laboratory.measured_clusters import to_node, to_pod, write_inventory
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory import compare, run_workload
+from swarmlab.laboratory import compare
+from swarmlab.laboratory.ab.cluster_commands import find_origin
 from swarmlab.laboratory.ab.platform_choice import find_platform, with_platform
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
@@ -19,6 +19,8 @@ from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import MachineEvent
 from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.plugin import Host
+from swarmlab.testing import SchedulerHarness, a_node, a_task
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/statistics.md"
 MOUNT = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
@@ -197,7 +199,9 @@ def test_docker_gets_no_gain_from_placement(fields, verdict, words):
         ("--baseline lasting --candidate lasting-moves", 0, "verdict: same"),
         ("--baseline rebalance --candidate rebalance --candidate-plugin ./avoid.py", 1, "verdict: worse"),
         ("--candidate rebalance --candidate-plugin ./avoid.py", 0, "only the moves of rebalance + avoid are tested"),
-        ("--baseline binpack --candidate rebalance --platform docker", 2, "cannot run the baseline binpack"),
+        ("--baseline binpack --candidate rebalance --platform docker", 2, "cannot run binpack"),
+        ("--baseline rebalance --candidate spread --plugin ./avoid.py", 0, "verdict: same"),
+        ("--candidate rebalance --plugin calls", 0, "platform: Docker Swarm"),
     ],
 )
 def test_on_docker_input_no_arm_wins_or_passes_because_its_placement_is_ignored(flags, code, words):
@@ -229,21 +233,34 @@ def test_failures_hit_the_same_pods_in_arms_that_place_alike():
     assert "differs at" not in out
 
 
-def test_paired_ties_do_not_pile_up_small_pods():
-    """The integer scores tie for all of them, so the first best node would get all."""
-    workload = "services:count=12,replicas=1,cpu=0.001,memory=1MiB"
-    imbalance = {
-        ties: np.mean(
-            [
-                run_workload(
-                    workload, "3x64cpu/256GiB", "kube", parameters={"ties": ties}, seed=seed, skip_estimates=True
-                ).metrics["imbalance_tasks"]
-                for seed in range(40)
-            ]
-        )
-        for ties in ("random", "paired")
-    }
-    assert imbalance["paired"] == pytest.approx(imbalance["random"], rel=0.25)
+@pytest.mark.parametrize(
+    ("labels", "tasks", "chosen"), [("aaa", 0, {0}), ("aba", 0, {0, 1}), ("aaa", 1, {0, 1, 2})], ids=str
+)
+def test_only_identical_empty_nodes_are_paired(labels, tasks, chosen):
+    nodes = [a_node(f"n{at}", labels={"disk": disk}) for at, disk in enumerate(labels)]
+    others = [a_task(f"t{at}", node=f"n{at}", state=api.TaskState.RUNNING) for at in range(3 * tasks)]
+    found = set()
+    for seed in range(20):
+        harness = SchedulerHarness(nodes, *others, host=Host.load("kube", parameters={"ties": "paired"}), seed=seed)
+        harness.create(a_task("new"))
+        found |= {int(name[1]) for name, count in harness.on().items() if count > tasks}
+    assert found == chosen
+
+
+def test_rollouts_do_not_dilute_the_share_of_pending_pods():
+    pending = to_pod("big", "", "big-1")
+    pending["spec"]["nodeSelector"] = {"disk": "none"}
+    write_inventory("app.json", to_node("a"), to_node("b"), pending, to_pod("web-1", "a"), to_pod("web-2", "a"))
+    kept, rolled = (play(strategy=name, follows_placer=True)[1].metrics for name in ("kube", "rebalance"))
+    assert (rolled["moves"], rolled["placed"], rolled["unplaced"]) == (1, kept["placed"], kept["unplaced"])
+
+
+def test_a_replica_set_of_another_controller_stays_out_of_the_loop():
+    write_inventory(
+        "app.json", to_node("a"), to_pod("web-1", "a"), to_pod("canary", "a", "canary-1"), deployment("web")
+    )
+    trace = open_trace("app.json")
+    assert ([*list_opt_ins(trace)], find_origin(trace).lacks_deployments) == (["default/web"], False)
 
 
 def test_a_table_that_was_imported_from_manifests_keeps_its_platform():

@@ -40,10 +40,13 @@ def list_opt_ins(trace: Trace) -> dict[str, list[str]]:
 
 
 class OptInRollouts:
-    """Replaces the running pods of one Deployment after the other. A pod that gets another node counts as a move."""
+    """Replaces the running pods of one Deployment after the other. A pod that gets another node counts as a move.
 
-    def __init__(self, cluster: VirtualCluster, trace: Trace) -> None:
-        self._cluster = cluster
+    `uncounted` has the service during its rollout, so that the metrics omit these placements.
+    """
+
+    def __init__(self, cluster: VirtualCluster, trace: Trace, uncounted: set[api.ServiceId]) -> None:
+        self._cluster, self._uncounted = cluster, uncounted
         names = (name for own in list_opt_ins(trace).values() for name in own)
         self._services = [one.id for name in names if (one := cluster.view.by_name(api.Service, name))]
         self._waiting = deque(self._services)
@@ -66,9 +69,11 @@ class OptInRollouts:
         old, view = self._list_pods(service), cluster.current_view()
         # Kubernetes keeps the old pods while no new one finds a node.
         if old and view.without_tasks(task.id for task in old).capacity(view.group_of(service)).any():
+            self._uncounted.add(service)
             cluster.commit(api.Changes.each(api.Delete(api.Task, task.id) for task in old))
         cluster.events.schedule_after(_EACH, partial(self._end, service, Counter(task.node_id for task in old)))
 
     def _end(self, service: api.ServiceId, before: Counter[api.NodeId]) -> None:
         self._cluster.moves += (before - Counter(task.node_id for task in self._list_pods(service))).total()
+        self._uncounted.discard(service)
         self._begin_next()

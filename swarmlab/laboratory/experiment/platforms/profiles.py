@@ -92,7 +92,7 @@ def list_own_placing_plugins(host: Host) -> tuple[str, ...]:
 
 def places_as(profile: PlatformProfile, run: Run, host: Host) -> bool:
     """Return whether the arm has only the code that models the platform's own scheduler, beside its moves."""
-    has_parameters = not run.rebalance and any("." not in key for key in run.parameters)
+    has_parameters = not run.rebalance and any("." not in key and key != "ties" for key in run.parameters)
     return run.strategy == profile.baseline and not (list_own_placing_plugins(host) or has_parameters or run.queue)
 
 

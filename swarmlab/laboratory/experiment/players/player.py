@@ -156,7 +156,7 @@ def create_player(
     if placer == "opt-in" and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts
 
-        OptInRollouts(cluster, trace)
+        OptInRollouts(cluster, trace, metrics.task_counter.uncounted)
     return cluster, player, metrics
 
 

@@ -144,7 +144,7 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, def
             kind.name: Counter(pod.spec.node_name for pod in workload.pods if pod.spec.node_name)
             for kind, workload in zip(kinds, workloads, strict=True)
         }
-    if any(pod.owner.kind == "ReplicaSet" and controllers.find_owner(pod) is None for pod in present):
+    if present and not controllers.has_deployments:
         about["lacks_deployments"] = True
     if declaring:
         about[STACK_SERVICES] = {

@@ -58,7 +58,9 @@ class LifecycleReader:
         gates = [gate.get("name") for gate in owner.spec.template.spec.scheduling_gates] if owner else []
         is_outside = is_running and GATE not in gates and pod.spec.scheduler_name != SCHEDULER_NAME
         protection = self._find_protection(pod) if pod.owner.kind == "ReplicaSet" else ""
-        opt_in = _find_opt_in(pod, kind) if is_outside and not (protection or (owner and owner.spec.paused)) else ""
+        # Beside Deployments, a ReplicaSet without one belongs to another controller.
+        can_roll_out = not owner.spec.paused if owner else not self._controllers.has_deployments
+        opt_in = _find_opt_in(pod, kind) if is_outside and can_roll_out and not protection else ""
         return PodLifecycle(
             toleration_seconds=None if claims else _find_toleration_seconds(pod),
             is_stateful=pod.owner.kind == "StatefulSet",

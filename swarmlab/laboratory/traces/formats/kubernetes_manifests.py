@@ -23,6 +23,8 @@ class ControllerTable:
 
     def __init__(self, controllers: Iterable[PodController]) -> None:
         self._controllers = {controller.key: controller for controller in controllers}
+        #: Whether the source lists any Deployment.
+        self.has_deployments = any(kind == "Deployment" for _, kind, _ in self._controllers)
 
     def find_owner(self, pod: Pod) -> PodController | None:
         """Return the Deployment of a pod, or else its own controller; None if the source has neither."""
