@@ -8,14 +8,14 @@ from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.ab.trial_report import TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport, lacks_failures
 from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.registry import MOVER
 
-_FAILURES = "| failures:mtbf=8h,mttr=10m"
+_NO_FAILURE = "No machine failed; to compare that, add '| failures:mtbf=8h,mttr=10m' to the workload."
 
 
 def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -> TrialReport:
@@ -26,7 +26,9 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         arm = arms[comparison.candidate]
         standstill = ""
         if arm.name in report.plan.rebalancing_arms and not comparison.cannot_differ:
-            standstill = _describe_standstill(arm, list(trial.outcomes(arm.name).values()))
+            runs = list(trial.outcomes(arm.name).values())
+            is_untested = lacks_failures(report.plan, runs)
+            standstill = f"{arm.label} moved no task. {_NO_FAILURE}" if is_untested else _describe_standstill(arm, runs)
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same))
     return _with_commands(replace(report, comparisons=tuple(comparisons)), trial, own)
@@ -57,7 +59,7 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     if runs[0].run.platform == KUBERNETES:
         text += " StatefulSets, local data and disruption budgets can also prevent moves."
     if not any(run.has_outages for run in runs):
-        text += f" No machine failed; to compare that, add '{_FAILURES}' to the workload."
+        text += f" {_NO_FAILURE}"
     return text
 
 

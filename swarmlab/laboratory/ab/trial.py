@@ -33,7 +33,14 @@ from swarmlab.laboratory.ab.summary import (
     verdict_sentence,
     with_aim_summary,
 )
-from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, FailedSeed, SeedMetrics, TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial_report import (
+    MORE_INSTANCES,
+    FailedSeed,
+    SeedMetrics,
+    TrialPlan,
+    TrialReport,
+    lacks_failures,
+)
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
@@ -257,15 +264,6 @@ class Trial:
             plugin_notes=tuple(filter(notes.get, notes)),
         )
 
-    def _had_nothing_to_move(self, baseline: Arm, candidate: Arm, runs: list[tuple[RunResult, RunResult]]) -> bool:
-        """Return whether rebalancing was tested on a real platform without an event that it would respond to."""
-        movers = self.plan.rebalancing_arms
-        if not self.plan.setting.follows_placer or baseline.name in movers or candidate.name not in movers:
-            return False
-        return not any(
-            run.has_outages or run.metrics.get("moves") or run.held_back.list_standstill() for _, run in runs
-        )
-
     def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
         """Return the waits of the groups at each seed; nothing unless all of these runs have them."""
         waits = self._waits[arm]
@@ -333,6 +331,9 @@ class Trial:
             comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
         doubts = list(self._describe_doubts(baseline, candidate, runs, is_identical=comparison.identical))
+        is_mover = candidate.name in self.plan.rebalancing_arms and baseline.name not in self.plan.rebalancing_arms
+        if comparison.verdict == SAME and is_mover and lacks_failures(self.plan, [run for _, run in runs]):
+            doubts.append("no node failed in this workload")
         # Tasks without any size fit on one node.
         packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
         needs_load = not is_version and not any(effect.is_own for effect in comparison.judged)
@@ -343,8 +344,6 @@ class Trial:
             and reasons.missing_load
         ):
             doubts.append(f"this says little, since {reasons.missing_load}")
-        elif comparison.verdict == SAME and self._had_nothing_to_move(baseline, candidate, runs):
-            doubts.append("no node failed in this workload")
         if replay is not None and replay.objection:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
             comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")

@@ -1,6 +1,6 @@
 """The plan of an A/B test, and its report."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -10,7 +10,7 @@ from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
 )
-from swarmlab.laboratory.experiment.runs import Arm, Run
+from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult
 
 MORE_INSTANCES = "Give one file for each seed, as in app-{seed}.csv, or cut a long trace with --windows N."
 
@@ -151,3 +151,10 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
         if self.plan.has_intervals:
             return self
         return replace(self, comparisons=tuple(comparison.without_intervals() for comparison in self.comparisons))
+
+
+def lacks_failures(plan: TrialPlan, runs: Sequence[RunResult]) -> bool:
+    """Return whether these runs only deploy a stack or manifests, so that an arm has had no reason to move tasks."""
+    is_recorded = plan.same_tasks or plan.has_instances or plan.window
+    is_deployment = plan.setting.follows_placer and not (is_recorded or plan.setting.warmup)
+    return is_deployment and bool(runs) and not any(run.has_outages or run.metrics.get("moves") for run in runs)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.objects import Expression
-from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
+from swarmlab.formats.kubernetes.rules import HOSTNAME, POD_LABEL, PodRules, pod_rules, to_label, to_label_name
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, is_node_bound
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
@@ -268,7 +268,9 @@ def _unmet_everywhere(constraints: Sequence[str], selector: Sequence[Expression]
         if not Constraints((item,)).mask(columns.n, columns.attribute).any()
     ]
     unmet += [
-        Constraint(f"{NODE_LABELS}{to_label_name(each.key)}", True, each.values[0])
+        Constraint(
+            "node.hostname" if each.key == HOSTNAME else NODE_LABELS + to_label_name(each.key), True, each.values[0]
+        )
         for each in selector
         if not columns.traits.meeting(each).any()
     ]
@@ -280,8 +282,8 @@ def _unmet_everywhere(constraints: Sequence[str], selector: Sequence[Expression]
     hint = f" (labels follow the size of made-up machines: 10x4cpu/16GiB@{','.join(labels)})" if labels else ""
     if names := [item.value for item in unmet if item.equal and item.key.lower() == "node.hostname"]:
         hint += (
-            f" (to name machines, give --cluster a CSV file with the header name,cpus,memory and rows such as "
-            f"{names[0]},4,16GiB, or the output of docker node inspect)"
+            f" (to name machines, give --cluster a CSV file with the header name,cpus,memory,labels and rows such as "
+            f"{names[0]},4,16GiB,KEY=VALUE, or an export of your nodes)"
         )
     return f"; no machine meets {', '.join(map(str, unmet))}{hint}" if unmet else ""
 

@@ -265,10 +265,11 @@ def test_moves_outside_of_the_measured_time_are_no_standstill(times, why):
 def test_a_verdict_same_says_why():
     Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 4}}}")
     idle = compare("app.yml", "2x1cpu/1GiB", candidate="rebalance", seeds=6)
-    assert "it found no node that a move should refill or relieve. No machine failed" in idle.summary
+    assert "rebalance moved no task. No machine failed" in idle.summary
     assert not idle.winner
     Path("sized.yml").write_text("services: {web: {image: web, deploy: {resources: {reservations: {cpus: '0.1'}}}}}")
-    assert "no node failed" in compare("sized.yml", "1x1cpu/1GiB", candidate="rebalance", seeds=6).summary
+    text = compare("sized.yml", "3x1cpu/1GiB", candidate="rebalance", seeds=6).summary
+    assert ("but no node failed" in text, "add '| failures:" in text) == (True, True), "although nodes stay empty"
     near = compare("app.yml", "3x1cpu/1GiB", candidate="least-allocated", metrics="imbalance_cpu", seeds=6)
     assert near.verdict == "same"
     assert "Each judged metric has the same mean in both arms, and no other placement was seen." in near.summary

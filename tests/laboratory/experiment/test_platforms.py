@@ -263,6 +263,13 @@ def test_a_replica_set_of_another_controller_stays_out_of_the_loop():
     assert ([*list_opt_ins(trace)], find_origin(trace).lacks_deployments) == (["default/web"], False)
 
 
+def test_a_pod_for_one_host_name_needs_named_machines():
+    write_inventory("app.json", deployment("web", nodeSelector={"kubernetes.io/hostname": "pi"}))
+    assert "rows such as pi,4,16GiB" in " ".join(play()[1].notes)
+    Path("nodes.csv").write_text("name,cpus,memory,labels\npi,4,16GiB,KEY=VALUE\n")
+    assert play("app.json + nodes.csv")[0] == [1]
+
+
 def test_a_table_that_was_imported_from_manifests_keeps_its_platform():
     write_inventory("app.json", deployment("web", 2))
     assert run_command(["trace", "import", "app.json", "app.csv"]).code == 0

@@ -22,7 +22,13 @@ from swarmlab.formats.notation.errors import CommandError
 from swarmlab.laboratory.traces.cluster_objects import service_rules, task_kind
 from swarmlab.laboratory.traces.documents import is_stack
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.formats.stack_directory import find_conflicts, format_skip, name_stacks, select_stacks
+from swarmlab.laboratory.traces.formats.stack_directory import (
+    find_conflicts,
+    find_overrides,
+    format_skip,
+    name_stacks,
+    select_stacks,
+)
 from swarmlab.laboratory.traces.generators import MAX_TASKS
 from swarmlab.laboratory.traces.text_files import is_glob
 from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
@@ -86,11 +92,17 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
             f"{path}: {len(files)} stacks, wanted: one for the setting {setting}, as in "
             f"'{path}?skip=FILE + FILE?{setting}={options[setting]}'"
         )
-    names, stacks, errors = name_stacks(files), {}, {}
-    report.note(f"{path} has {len(files)} stacks: {', '.join(names.values())}")
+    merged = find_overrides(files)
+    names, stacks, errors = name_stacks([file for file in files if file not in merged]), {}, {}
+    report.note(f"{path} has {len(names)} stack{'s' * (len(names) > 1)}: {', '.join(names.values())}")
     for file, name in names.items():
+        overrides = [str(other) for other, base in merged.items() if base == file]
+        if len(overrides) > 1:
+            errors |= {Path(other): f"{other}: it is one of several overrides of {file}" for other in overrides[1:]}
+        elif overrides:
+            report.note(f"{overrides[0]} names no image, so it is merged into {file}; ?skip= leaves it out")
         try:
-            stacks[file] = _read_services(file, name, [], report)
+            stacks[file] = _read_services(file, name, overrides[:1], report)
         except api.InvalidSpec as error:
             errors[file] = str(error)
     errors |= find_conflicts({file: stack for file, (stack, _) in stacks.items()})

@@ -6,9 +6,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.formats.compose.stack_file import Stack, stack_name
+from swarmlab.formats.compose.stack_file import Stack, load_document, stack_name
+from swarmlab.formats.notation.errors import CommandError
 from swarmlab.laboratory.traces.documents import find_stacks
 from swarmlab.laboratory.traces.trace import STACK_WORDS, join_names
+
+_IMAGE_KEYS = frozenset({"image", "build", "extends"})
 
 
 def select_stacks(path: Path, skip: str) -> list[Path]:
@@ -66,6 +69,27 @@ def _strip_name(file: Path) -> str:
 
 def _name_directory(directory: Path) -> str:
     return stack_name(str(directory / "stack.yml"))
+
+
+def find_overrides(files: Sequence[Path]) -> dict[Path, Path]:
+    """Return {file whose services have no image: the one file beside it that defines them all}."""
+    services = {file: _read_definitions(file) for file in files}
+    found = {}
+    for file, own in services.items():
+        if own and not any(own.values()):
+            beside = (other for other in files if other.parent == file.parent)
+            bases = [other for other in beside if all(map(services[other].get, own))]
+            found |= {file: bases[0]} if len(bases) == 1 else {}
+    return found
+
+
+def _read_definitions(file: Path) -> dict[str, bool]:
+    """Return {service: whether the file gives it an image}; nothing for an invalid file."""
+    try:
+        entries = load_document(str(file), None, []).root().child("services").entries()
+        return {key: item.is_mapping and not _IMAGE_KEYS.isdisjoint(item.section().nodes()) for key, item in entries}
+    except CommandError:
+        return {}  # Reading it as a stack reports the error.
 
 
 def find_conflicts(stacks: Mapping[Path, Stack]) -> dict[Path, str]:

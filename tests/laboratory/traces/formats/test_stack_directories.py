@@ -97,7 +97,7 @@ def test_one_step_gives_pinned_services_their_machine():
     pinned = "services: {web: {deploy: {placement: {constraints: [node.hostname==nas, node.role==manager]}}}}"
     write({"a.yml": pinned, "b.yml": pinned})
     (doubt,) = simulate(Run(workload="lab", cluster="2x1cpu/1GiB", strategy="spread")).doubts
-    assert "header name,cpus,memory and rows such as nas,4,16GiB" in doubt
+    assert "header name,cpus,memory,labels and rows such as nas,4,16GiB" in doubt
     assert doubt.endswith("the same applies to b_web")
     Path("nodes.csv").write_text("name,cpus,memory\ndesk,4,4GiB\nnas,4,16GiB\n")
     assert not simulate(Run(workload="lab", cluster="nodes.csv", strategy="spread")).doubts
@@ -150,7 +150,16 @@ def test_a_stack_keeps_its_name_if_all_others_are_skipped():
 
 def test_an_override_that_only_adds_a_volume_is_not_dropped():
     write({"a.yml": WEB, "a.override.yml": "services: {web: {volumes: ['/srv:/data']}}"})
-    with pytest.raises(InvalidSpec, match=r"a\.override\.yml"):
+    [kind] = open_trace("lab").kinds
+    assert (kind.name, [mount.target for mount in kind.rules.task.container.mounts]) == ("a_web", ["/data"])
+
+
+def test_an_override_with_any_name_adds_no_service_but_a_second_one_is_refused():
+    more = "services: {web: {deploy: {replicas: 3}}}"
+    write({"001-shop.yml": WEB, "011-proxy.yml": more, "other/b.yml": more})
+    assert (list_services("lab"), len(open_trace("lab"))) == (["001-shop_web", "b_web"], 6)
+    write({"012-dev.yml": more})
+    with pytest.raises(InvalidSpec, match=r"several overrides of lab/001-shop.yml\n.*skip=012-dev.yml"):
         open_trace("lab")
 
 
