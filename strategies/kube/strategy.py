@@ -72,8 +72,8 @@ class Kube(Strategy):
             NodeResourcesBalancedAllocation has another formula.
         fit: Scoring strategy of NodeResourcesFit: LeastAllocated, MostAllocated or RequestedToCapacityRatio.
         shape: For RequestedToCapacityRatio: "PERCENT=SCORE,...", with scores from 0 to 10.
-        ties: `random`, or `paired`: of several empty nodes with the same size and labels, take the first. Other
-            strategies do that too, which reduces the noise in an A/B test.
+        ties: `random`, or `paired`: of several empty nodes with the same size and labels, take the first. Global
+            services do not count. Other strategies do that too, which reduces the noise in an A/B test.
     """
 
     name = "kube"
@@ -166,7 +166,7 @@ class Kube(Strategy):
         if not self._is_paired:
             return drawn
         # Only these nodes are interchangeable. Preferring the first of any others would bias the placement.
-        is_empty = nodes.tasks == 0 if added is None else nodes.tasks + added == 0
+        is_empty = nodes.guests == 0 if added is None else nodes.guests + added == 0
         size = nodes.cpu_total[drawn], nodes.memory_total[drawn]
         twins = best[is_empty[best] & (nodes.cpu_total[best] == size[0]) & (nodes.memory_total[best] == size[1])]
         candidates = twins.tolist() if is_empty[drawn] else ()

@@ -226,7 +226,8 @@ def test_an_export_without_its_deployments_gets_no_loop_that_could_restart_a_dat
 
 @pytest.mark.slow
 def test_failures_hit_the_same_pods_in_arms_that_place_alike():
-    write_inventory("app.json", deployment("web"), deployment("db") | {"kind": "StatefulSet"})
+    others = deployment("db") | {"kind": "StatefulSet"}, deployment("agent") | {"kind": "DaemonSet"}
+    write_inventory("app.json", deployment("web"), *others)
     flags = "--cluster=3x2cpu/4GiB", "--candidate=rebalance", "--seeds=12", "--jobs=1"
     out = run_command(["ab", "--workload=app.json | failures:mtbf=8h,mttr=2m", *flags]).out
     assert "verdict: same" in out
