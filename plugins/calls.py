@@ -19,7 +19,6 @@ from swarmlab.plugin import (
     Ints,
     MetricUnavailable,
     NodeView,
-    NotFound,
     Option,
     ServiceName,
     ServiceView,
@@ -245,7 +244,7 @@ class Calls:
         return self._metrics
 
     def _check_callees(self, view: ClusterView, model: CallModel) -> None:
-        """Raise MetricUnavailable while a called service has never existed, and NotFound if the caller ends."""
+        """Raise MetricUnavailable while a called service has never existed, and ValueError if the caller ends."""
         present = {service.name for service in view.services.values()}
         self._seen |= present
         self._found.update(pair for pair, names in model.callees.items() if not self._seen.isdisjoint(names))
@@ -254,7 +253,7 @@ class Calls:
         if pairs := ended or self._missing:
             caller, key = pairs[0]
             [near] = get_close_matches(key.removeprefix(_TALKS), sorted(self._seen), 1, 0)
-            error = NotFound if ended else MetricUnavailable
+            error = ValueError if ended else MetricUnavailable
             raise error(f"the label {key} of {caller} names no service, wanted: one such as {near}")
 
     def _find_new_services(self, view: ClusterView) -> Collection[str]:

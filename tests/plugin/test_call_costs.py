@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -128,7 +129,7 @@ PLANS = []
     [
         (lambda cluster: {"own": len(cluster.tasks) + len(PLANS)}, True),
         (lambda cluster: {"own": cluster.now_seconds + sum(each.age_seconds for each in cluster.tasks)}, False),
-        (lambda cluster: {"own": PLANS.append(0) or len(PLANS)}, False),
+        pytest.param(lambda cluster: {"own": PLANS.append(0) or len(PLANS)}, False, marks=pytest.mark.quick),
     ],
 )
 def test_a_pure_metric_is_reused_until_the_cluster_or_its_plugin_changes(measure, is_reused, monkeypatch):
@@ -151,6 +152,17 @@ def test_a_metric_about_a_service_ends_with_it():
     result = run_with(workload, measure=lambda view: {"own": view.group_of("task-0").count})
     assert result.metrics["own"] == 1
     assert "has a value in only" in str(result.notes)
+
+
+@pytest.mark.slow
+def test_a_metric_in_the_plugin_process_also_ends_with_its_service(tmp_path):
+    (tmp_path / "own.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\n"
+        "def swarmlab_measure(view): return {'own': view.group_of('task-0').count}"
+    )
+    flags = "--workload=poisson:rate=12/h,lifetime=10m,tasks=8 | services", "--cluster=2x8cpu/32GiB"
+    done = run_command(["sim", "run", *flags, f"--plugin={tmp_path}/own.py"])
+    assert (done.code, "has a value in only" in done.out + done.err) == (0, True), done.err
 
 
 def test_an_earlier_manager_sends_all_services(monkeypatch):

@@ -63,6 +63,9 @@ class CustomMetrics:
                 if isinstance(error.__cause__, api.MetricUnavailable):
                     self._unresolved, samples[at] = error, {}
                     continue
+                if isinstance(error.__cause__, api.NotFound) and any(samples.values()):  # Its service has ended.
+                    samples[at] = {}
+                    continue
                 has_tasks = view.nodes.tasks[view.nodes.ready].any()
                 if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):
                     raise

@@ -274,7 +274,7 @@ class PluginProcess:
             raise _ProcessEnded(*([why] if why else [])) from None
         except MemoryError as error:
             raise LimitExceeded(plugin, hook, str(error), "too-large") from None
-        except api.MetricUnavailable as error:
+        except (api.MetricUnavailable, api.NotFound) as error:
             raise PluginError(plugin, hook, str(error)) from error
         except RuntimeError as error:
             raise PluginError(plugin, hook, str(error)) from None

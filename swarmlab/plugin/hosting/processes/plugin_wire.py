@@ -31,7 +31,7 @@ SERVER = 0
 #: Most bytes of a request to the process that forks plugin servers.
 LARGEST_REQUEST = 1 << 16
 #: Exceptions of a plugin that keep their class across the connection, since swarmlab handles them.
-HANDLED_ERRORS = (MemoryError, api.MetricUnavailable)
+HANDLED_ERRORS = (MemoryError, api.MetricUnavailable, api.NotFound)
 #: Call of the `PoolLoop` of a queue.
 ADVANCE_POOL = "advance_pool"
 #: End of the name of a call of `compute_ladder`; before it stands that of the hook or method.
