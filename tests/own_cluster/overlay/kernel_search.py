@@ -198,7 +198,9 @@ class KernelSearch:
         neighbours = listed("ip", "-j", "-4", "neigh", "show", "nud", "permanent")
         found |= {("neighbour", one["dev"], one["dst"], one["lladdr"]) for one in neighbours}
         for one in listed("bridge", "-j", "fdb"):
-            if one["mac"].startswith("02:42:"):
+            # A device's own address is random, and may have this prefix too.
+            is_own = "dst" not in one and one.get("state") == "permanent"
+            if one["mac"].startswith("02:42:") and not is_own:
                 found.add(
                     ("remote", one["ifname"], one["mac"], one["dst"])
                     if "dst" in one
