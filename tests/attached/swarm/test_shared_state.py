@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 from contextlib import asynccontextmanager
 from itertools import count
 
@@ -15,6 +17,7 @@ from waiting import until
 from swarmlab import api
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached.swarm.state_config import LABEL, NAME, StateConfig
+from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state, state_changes
@@ -213,6 +216,25 @@ async def test_unknown_entries_are_preserved_and_invalid_ones_are_refused(start,
         async with start("m2"):
             pass
     assert "swarmlab-state cannot be decoded: window" in str(api.single_exception(raised.value))
+
+
+async def test_a_write_after_that_of_another_process_is_refused(tmp_path, swarm):
+    async with model_engine(tmp_path, swarm) as address:
+        one, other = StateConfig(client := Engine(address)), StateConfig(client)
+        for text in ("created", "updated"):
+            assert await one.read() == await other.read()
+            assert (await one.write(text), await other.write("late")) == (True, False)
+        await client.close()
+    assert labels_of(swarm)[LABEL] == "updated"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_trial", [True, False])
+async def test_a_dry_run_warns_that_its_settings_are_shared(start, is_trial):
+    async with start("m1", auto=True), start("m2", trial=is_trial) as (process, _):
+        words = sys.executable, "-m", "swarmlab", "rebalance", "set", "shared=/srv", f"--socket={process.config.socket}"
+        done = await asyncio.to_thread(subprocess.run, words, capture_output=True, text=True)
+    assert (done.returncode, "settings apply to each 'swarmlab attach'" in done.stderr) == (0, is_trial)
 
 
 async def test_commands_and_dry_runs_create_nothing(start, swarm):

@@ -262,6 +262,16 @@ def test_moves_outside_of_the_measured_time_are_no_standstill(times, why):
     assert why in run_ab("--workload", "c.json", "--seeds", "1", "--platform=swarmlab", *flags).out
 
 
+def test_an_arm_that_has_moved_names_the_step_with_the_most_settings():
+    def to_result(seed, *settings):
+        note = api.RebalanceNote.of("short-node", "w1 stays empty", api.NotePart("", settings=settings), " helps")
+        run = Run(workload="", strategy="rebalance", seed=seed)
+        return SimpleNamespace(run=run, metrics={"moves": 1}, held_back=MoveObstacles(standstill_notes=(note,)))
+
+    text = _describe_standstill(Arm(strategy="rebalance"), [to_result(1, "a=1"), to_result(2, "a=1", "b=2")])
+    assert text.endswith("seed 2, w1 stays empty: --candidate-set a=1 --candidate-set b=2 helps.")
+
+
 def test_a_verdict_same_says_why():
     Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 4}}}")
     idle = compare("app.yml", "2x1cpu/1GiB", candidate="rebalance", seeds=6)

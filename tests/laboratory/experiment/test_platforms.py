@@ -271,6 +271,11 @@ def test_a_pod_for_one_host_name_needs_named_machines():
     assert play("app.json + nodes.csv")[0] == [1]
 
 
+def test_a_generated_workload_gets_the_commands_of_the_named_platform():
+    trace = open_trace("services:count=1")
+    assert (find_origin(trace).clusters, find_origin(trace, "kubernetes").clusters) == ((), ("kubernetes",))
+
+
 def test_a_table_that_was_imported_from_manifests_keeps_its_platform():
     write_inventory("app.json", deployment("web", 2))
     assert run_command(["trace", "import", "app.json", "app.csv"]).code == 0
