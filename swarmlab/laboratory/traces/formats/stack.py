@@ -93,7 +93,7 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
             f"'{path}?skip=FILE + FILE?{setting}={options[setting]}'"
         )
     merged = find_overrides(files)
-    names, stacks, errors = name_stacks([file for file in files if file not in merged]), {}, {}
+    names, stacks, errors = name_stacks([file for file in files if file not in merged]), {}, dict[Path, str]()
     report.note(f"{path} has {len(names)} stack{'s' * (len(names) > 1)}: {', '.join(names.values())}")
     for file, name in names.items():
         overrides = [str(other) for other, base in merged.items() if base == file]

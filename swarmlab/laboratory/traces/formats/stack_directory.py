@@ -74,7 +74,7 @@ def _name_directory(directory: Path) -> str:
 def find_overrides(files: Sequence[Path]) -> dict[Path, Path]:
     """Return {file whose services have no image: the one file beside it that defines them all}."""
     services = {file: _read_definitions(file) for file in files}
-    found = {}
+    found: dict[Path, Path] = {}
     for file, own in services.items():
         if own and not any(own.values()):
             beside = (other for other in files if other.parent == file.parent)
