@@ -27,7 +27,7 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         standstill = ""
         if arm.name in report.plan.rebalancing_arms and not comparison.cannot_differ:
             runs = list(trial.outcomes(arm.name).values())
-            is_untested = lacks_failures(report.plan, runs)
+            is_untested = lacks_failures(report.plan, runs) and not report.plan.setting.warmup
             standstill = f"{arm.label} moved no task. {_NO_FAILURE}" if is_untested else _describe_standstill(arm, runs)
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same))

@@ -155,6 +155,10 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
 
 def lacks_failures(plan: TrialPlan, runs: Sequence[RunResult]) -> bool:
     """Return whether these runs only deploy a stack or manifests, so that an arm has had no reason to move tasks."""
-    is_recorded = plan.same_tasks or plan.has_instances or plan.window
-    is_deployment = plan.setting.follows_placer and not (is_recorded or plan.setting.warmup)
-    return is_deployment and bool(runs) and not any(run.has_outages or run.metrics.get("moves") for run in runs)
+    if not plan.setting.follows_placer or plan.same_tasks or plan.has_instances or plan.window or not runs:
+        return False
+    # Usage can overload a node without a failure.
+    return not any(
+        run.has_outages or run.held_back.is_cut_off or run.metrics.get("moves") or "overloaded_time" in run.metrics
+        for run in runs
+    )

@@ -27,7 +27,7 @@ _CONTROLLER = re.compile(
 _START = 1 << 16
 _ENDINGS = (".json", ".yaml", ".yml")
 #: The settings of dashboards and proxies have `services`, too, but none of these keys.
-_SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include|volumes|ports)["']? *:""")
+_SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include)["']? *:""")
 
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
@@ -62,7 +62,11 @@ def find_manifests(folder: Path) -> Iterator[Path]:
 def find_stacks(path: Path) -> list[Path]:
     """Return the stack files that a glob matches, or those in a directory and below it that are not hidden."""
     files = expand_glob(path) if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
-    return [file for file in files if is_stack(start := _read_start(file)) and _SERVICE_KEY.search(start)]
+    return [
+        file
+        for file in files
+        if is_stack(start := _read_start(file)) and (_SERVICE_KEY.search(start) or ".override." in file.name)
+    ]
 
 
 def _walk_documents(folder: Path) -> Iterator[Path]:

@@ -283,7 +283,7 @@ def _may_have_platform(form: str, path: Path) -> bool:
     from swarmlab.laboratory.traces.text_files import read_text
 
     if form == GENERAL:  # Only its labels can name a platform, and a table may be large.
-        return path.is_file() and "labels" in read_text(path, START).partition("\n")[0]
+        return not path.is_file() or "labels" in read_text(path, START).lower()
     return form in ("stack", "docker", "kubernetes", "recording", "json")
 
 

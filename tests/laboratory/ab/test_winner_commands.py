@@ -272,6 +272,13 @@ def test_an_arm_that_has_moved_names_the_step_with_the_most_settings():
     assert text.endswith("seed 2, w1 stays empty: --candidate-set a=1 --candidate-set b=2 helps.")
 
 
+@pytest.mark.slow
+def test_an_overloaded_node_is_named_although_none_has_failed():
+    Path("app.yml").write_text("services: {web: {image: web}}")
+    text = compare("app.yml | usage:cpu=3,daily=0,span=30m", "2x2cpu/4GiB", candidate="rebalance", seeds=2).summary
+    assert ("stays overloaded" in text, "no node failed" in text) == (True, False), text
+
+
 def test_a_verdict_same_says_why():
     Path("app.yml").write_text("services: {web: {image: web, deploy: {replicas: 4}}}")
     idle = compare("app.yml", "2x1cpu/1GiB", candidate="rebalance", seeds=6)

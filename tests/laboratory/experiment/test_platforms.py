@@ -280,6 +280,8 @@ def test_a_table_that_was_imported_from_manifests_keeps_its_platform():
     write_inventory("app.json", deployment("web", 2))
     assert run_command(["trace", "import", "app.json", "app.csv"]).code == 0
     assert find_platform("", "app.csv", "2x4cpu/8GiB") is PROFILES["kubernetes"]
+    assert run_command(["trace", "import", "app.json | machines:2x4cpu/8GiB", "tables"]).code == 0
+    assert find_platform("", "tables", "") is PROFILES["kubernetes"]
 
 
 @pytest.mark.slow

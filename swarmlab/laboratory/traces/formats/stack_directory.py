@@ -12,6 +12,8 @@ from swarmlab.laboratory.traces.documents import find_stacks
 from swarmlab.laboratory.traces.trace import STACK_WORDS, join_names
 
 _IMAGE_KEYS = frozenset({"image", "build", "extends"})
+#: Such an override is seldom deployed, so it counts as a variant, about which the user decides.
+_NOT_DEPLOYED = re.compile(r"[._-](dev|development|local|debug|test|ci|staging)$")
 
 
 def select_stacks(path: Path, skip: str) -> list[Path]:
@@ -76,7 +78,7 @@ def find_overrides(files: Sequence[Path]) -> dict[Path, Path]:
     services = {file: _read_definitions(file) for file in files}
     found: dict[Path, Path] = {}
     for file, own in services.items():
-        if own and not any(own.values()):
+        if own and not any(own.values()) and not _NOT_DEPLOYED.search(file.stem):
             beside = (other for other in files if other.parent == file.parent)
             bases = [other for other in beside if all(map(services[other].get, own))]
             found |= {file: bases[0]} if len(bases) == 1 else {}

@@ -158,8 +158,8 @@ def test_an_override_with_any_name_adds_no_service_but_a_second_one_is_refused()
     more = "services: {web: {deploy: {replicas: 3}}}"
     write({"001-shop.yml": WEB, "011-proxy.yml": more, "other/b.yml": more})
     assert (list_services("lab"), len(open_trace("lab"))) == (["001-shop_web", "b_web"], 6)
-    write({"012-dev.yml": more})
-    with pytest.raises(InvalidSpec, match=r"several overrides of lab/001-shop.yml\n.*skip=012-dev.yml"):
+    write({"012-more.yml": more})
+    with pytest.raises(InvalidSpec, match=r"several overrides of lab/001-shop.yml\n.*skip=012-more.yml"):
         open_trace("lab")
 
 
@@ -176,3 +176,9 @@ def test_only_labels_of_swarmlab_need_their_required_variables(form, monkeypatch
         read("swarmlab.rebalance")
     monkeypatch.setenv("DOMAIN", "b")
     assert read("traefik.rule") == "ab"
+
+
+def test_an_override_for_development_is_not_merged():
+    write({"compose.yml": WEB, "compose.dev.yml": "services: {web: {deploy: {replicas: 1}}}"})
+    with pytest.raises(InvalidSpec, match="looks like a variant"):
+        open_trace("lab")
