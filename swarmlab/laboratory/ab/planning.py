@@ -148,10 +148,8 @@ def create_plan(request: TrialRequest, arms: tuple[Arm, ...], traits: Sequence[A
     if setting.metrics and (skipped := [name for name in rules.named_metrics if name in ESTIMATES]):
         raise ConflictingSettings(f"{skipped[0]} is both judged and skipped as an estimate, wanted: one of the two")
     setting, owners = _with_measures(setting, arms, traits, accepts_metrics=request.accepts_metrics)
-    is_explicit, has_moves = (
-        bool(request.metrics or request.gates),
-        _is_about_moves(arms, traits, request.baseline_count),
-    )
+    is_explicit = bool(request.metrics or request.gates)
+    has_moves = _is_about_moves(arms, traits, request.baseline_count)
     setting = with_platform(
         setting, request.platform, arms, request.baseline_count, is_explicit=is_explicit, has_moves=has_moves
     )

@@ -163,7 +163,7 @@ def _without_unused_keys(root: Section) -> yaml.Node:
 
 
 def _with_optional_labels(section: Section) -> dict[str, tuple[yaml.Node, yaml.Node]]:
-    """Return the entries, with labels in which `${NAME?}` may be unset. A proxy's need domains and passwords."""
+    """Return the entries, with labels in which `${NAME?}` may be unset. Proxy labels often contain secrets."""
 
     def relax(value: yaml.Node, key: yaml.Node) -> yaml.Node:
         if not isinstance(value.value, str) or str(key.value).startswith("swarmlab."):
