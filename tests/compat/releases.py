@@ -7,6 +7,7 @@ The folder of a release has files that this release wrote. They are never writte
     swarm.tar.gz     three locked managers and a worker
     policy.tar.gz    three managers with a stored policy, local data and two pauses
     data.tar.gz      three managers with replicas that wait for the drained node n3, and an update under way
+    volumes.tar.gz   a manager and two workers; n2 has rejoined, and replicas wait for n3, which has left
     recording        the first cluster, while `web` is scaled and a node is lost and returns
     files.tar.gz     results, traces, plugins, programs and JSON outputs; `expect/` has what the release printed
 
@@ -33,7 +34,7 @@ class Release(NamedTuple):
     commit: str
     #: Placements and planned moves in its recording.
     recorded: tuple[int, int]
-    #: Folders of results whose run is repeated. The folders `results` of v2 to v8 have the same run.
+    #: Folders of results whose run is repeated. The folders `results` of v2 to v9 have the same run.
     repeated: tuple[str, ...] = ()
     #: {service: running tasks} of its clusters.
     alone: Mapping[str, int] = {"agent": 3, "once": 0, "web": 6}
@@ -42,6 +43,8 @@ class Release(NamedTuple):
     is_paused: bool = True
     #: Whether its services differ from those of the release before.
     has_new_services: bool = False
+    #: Whether its time averages include the samples before the first placement.
+    counts_early_samples: bool = True
 
     @property
     def folder(self) -> Path:
@@ -85,6 +88,7 @@ RELEASES = (
     Release("v6", "0.5.0", "93b44606", (4, 2), repeated=("usage-results",)),
     Release("v7", "0.6.0", "6ce3937f", (4, 2), repeated=("results",)),
     Release("v8", "0.7.0", "c30f893d", (6, 2), repeated=("results",)),
+    Release("v9", "0.8.0", "8304cb52", (2, 0), repeated=("results",), counts_early_samples=False),
 )
 
 

@@ -244,3 +244,24 @@ def test_replicas_still_wait_for_their_data_and_an_update_goes_on(release, tmp_p
         assert find_nodes(*waiting) == []
         assert run_command(["node", "update", "--availability=active", "n3"], socket).code == 0
         wait_until(lambda: find_nodes(*waiting) == ["n3"] * 4, lambda: find_nodes(*waiting), pause=0.2)
+
+
+@one_swarm
+@for_each_release("expect/volumes-service.json")
+def test_a_host_that_has_left_gets_its_replicas_back(release, tmp_path):
+    with run_nodes(release, "volumes", tmp_path, "--executor=sim") as (manager, _, left):
+        wait_for_tasks(manager, {"shop_conf": 1}, PREPARED)
+        assert to_specs(inspect_all(manager, "service")) == to_specs(release.read_json("expect/volumes-service.json"))
+        waiting = ("shop_certs", "shop_db", "shop_proxy")
+
+        def find_nodes():
+            tasks = read(manager, "service", "ps", "--filter=state=running", *waiting)
+            return [task["node_id"] for task in tasks if task["desired_state"] == "running"]
+
+        assert find_nodes() == []
+        before = {node["id"] for node in read(manager, "node", "ls")}
+        token = run_command(["swarm", "join-token", "-q", "worker"], manager).out.strip()
+        joined = run_command(["swarm", "join", f"--token={token}", "127.0.0.1:12377"], left)
+        assert joined.code == 0, joined
+        wait_until(lambda: len(find_nodes()) == len(waiting), find_nodes, pause=0.2)
+        assert before.isdisjoint(find_nodes())

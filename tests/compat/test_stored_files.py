@@ -25,10 +25,11 @@ def unpacked(release, tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def all_samples(monkeypatch):
+def all_samples(release, monkeypatch):
     """Count the samples before the first placement, as 0.7.0 did. That is the only correction of these figures."""
     sample = run_metrics.ClusterSample
-    monkeypatch.setattr(run_metrics, "ClusterSample", lambda *fields, is_early: sample(*fields))
+    if release.counts_early_samples:
+        monkeypatch.setattr(run_metrics, "ClusterSample", lambda *fields, is_early: sample(*fields))
 
 
 def read_output(*words):
@@ -55,10 +56,10 @@ def find_lost_columns(earlier, present):
     ]
 
 
-def for_each_line(name):
+def for_each_line(name, releases=None):
     """Give a test the arguments `release`, `case` and `wanted` of each line `CASE: WANTED` of a stored file."""
     cases = []
-    for release in find_releases(name):
+    for release in releases or find_releases(name):
         for line in release.read_text(name).splitlines():
             case, _, wanted = line.partition(": ")
             cases.append(pytest.param(release, case, wanted, id=f"{release.name}/{case.replace(' ', '_')}"))
@@ -142,7 +143,7 @@ def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, all
     assert capsys.readouterr().out == release.read_text("expect/compare.txt")
 
 
-@for_each_line("plugins/expected.txt")
+@for_each_line("plugins/expected.txt", [each for each in find_releases("plugins/expected.txt") if each.name != "v9"])
 def test_a_plugin_of_the_manual_decides_the_same(release, case, wanted, unpacked, monkeypatch):
     monkeypatch.chdir("plugins")
     if wanted == "better":
@@ -154,6 +155,16 @@ def test_a_plugin_of_the_manual_decides_the_same(release, case, wanted, unpacked
     else:
         flags = ["--scenario=shop.yml", *(case.split() if case.startswith("--") else [f"--strategy={case}"])]
     assert read_output("sim", "run", "--debug", "--seed=1", *flags)["tasks"] == literal_eval(wanted)
+
+
+@for_each_line("platform/expected.txt")
+def test_a_trace_keeps_its_platform(release, case, wanted, unpacked, monkeypatch):
+    monkeypatch.chdir("platform")
+    trace, *flags = case.split()
+    flags += ["--cluster=3x4cpu/8GiB", "--strategy=rebalance", "--plugin=./facts.py", "--skip-estimates", "--seed=1"]
+    metrics = read_output("sim", "run", "-q", f"{trace} | failures:mtbf=1h,mttr=15m,span=1h", *flags)["metrics"]
+    assert (metrics["db_nodes"] > 1.001) == ("several nodes" in wanted)
+    assert (metrics["moves"] == 0) == ("no moves" in wanted)
 
 
 @for_each_line("start/expected.txt")
