@@ -1,15 +1,19 @@
 """Default values of missing spec fields. Source: SwarmKit `api/defaults`, and constants of its components."""
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
 from swarmlab.api.certificates import CAConfig
 from swarmlab.api.containers import ContainerSpec, DNSConfig, PullOptions
 from swarmlab.api.enums import FailureAction, RestartCondition, UpdateOrder
+from swarmlab.api.errors import InvalidSpec
 from swarmlab.api.objects import Cluster, Task
 from swarmlab.api.policies import DispatcherConfig, OrchestrationConfig, RaftConfig, RestartPolicy, UpdateConfig
+from swarmlab.api.quantities import parse_duration
 from swarmlab.api.resources import Placement, ResourceRequirements
 from swarmlab.api.specs import ClusterSpec, EndpointSpec, ServiceSpec, TaskSpec
-from swarmlab.api.value import HOUR, SECOND, Annotations, Duration
+from swarmlab.api.value import HOUR, MINUTE, SECOND, Annotations, Duration
 
 #: The only name that a cluster may have.
 CLUSTER_NAME = "default"
@@ -43,12 +47,54 @@ CLUSTER = ClusterSpec(
 )
 
 
+#: Label of the new task of an update or a drain: the task that runs until this one can take over.
+REPLACES = "swarmlab.replaces"
+#: Label of a task, "true" or "false": whether earlier versions have shown that its service is one-shot.
+ONE_SHOT = "swarmlab.one-shot"
+#: Time for a new task to run, in addition to the monitor time, before it counts as failed.
+UPDATE_TIMEOUT = Duration(10 * MINUTE)
+#: Service label that replaces `UPDATE_TIMEOUT`: "90s", "1h".
+TIMEOUT_LABEL = "swarmlab.update.timeout"
+
+
+def is_one_shot(task: Task) -> bool:
+    """Return whether there is evidence that the task is meant to end."""
+    return task.job_iteration is not None or task.annotations.labels.get(ONE_SHOT) == "true"
+
+
+def is_known_server(task: Task) -> bool:
+    """Return whether the task follows a version that was not one-shot, although its own spec would allow that."""
+    return task.annotations.labels.get(ONE_SHOT) == "false"
+
+
 def may_finish(task: Task) -> bool:
-    """Return whether exit code 0 is the task's success: it is a job, or is not restarted then and serves no port."""
-    if task.job_iteration is not None:
+    """Return whether the task may exit with 0 before it is healthy: no port, restart or running task depends on it."""
+    if is_one_shot(task):
         return True
-    is_server = task.endpoint is not None and task.endpoint.spec is not None and task.endpoint.spec.ports
-    return restart_policy(task.spec).condition is not RestartCondition.ANY and not is_server
+    has_ports = task.endpoint is not None and task.endpoint.spec is not None and task.endpoint.spec.ports
+    if has_ports or REPLACES in task.annotations.labels:
+        return False
+    return restart_policy(task.spec).condition is not RestartCondition.ANY
+
+
+def monitor_time(config: UpdateConfig) -> Duration:
+    """Return how long a new task is monitored.
+
+    It is longer than the delay between slots, so a failure can stop the next one.
+    """
+    monitor = config.monitor if config.monitor is not None else Duration(0)
+    return Duration(config.delay + SECOND) if config.delay >= monitor else monitor
+
+
+def start_timeout(labels: Mapping[str, str]) -> Duration:
+    """Return the time for a new task of a service with these labels to run, in addition to the monitor time."""
+    if TIMEOUT_LABEL not in labels:
+        return UPDATE_TIMEOUT
+    try:
+        timeout = parse_duration(labels[TIMEOUT_LABEL])
+    except InvalidSpec:
+        return UPDATE_TIMEOUT
+    return timeout if timeout > 0 else UPDATE_TIMEOUT
 
 
 def restart_policy(spec: TaskSpec) -> RestartPolicy:

@@ -24,6 +24,7 @@ from typing import Literal
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.defaults import REPLACES as REPLACES
 from swarmlab.framework.component import Event, Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
@@ -272,9 +273,9 @@ MOVE_SINCE = "swarmlab.move.since"
 #: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
 MOVE_ORDER = "swarmlab.move.order"
 MOVE_RELEASES = "swarmlab.move.releases"
-#: Labels of the new task of an update or a drain: the task that runs until this one can take over, and the order if
-#: it is stop-first. A manager of swarmlab 0.6.0 would take a task with `MOVE_ORDER` for that of a move.
-REPLACES, REPLACES_ORDER = "swarmlab.replaces", "swarmlab.replaces.order"
+#: Label beside `REPLACES` if the order is stop-first. A manager of swarmlab 0.6.0 would take a task with `MOVE_ORDER`
+#: for that of a move.
+REPLACES_ORDER = "swarmlab.replaces.order"
 #: Label for `Move.goes_ahead`.
 MOVE_AHEAD = "swarmlab.move.ahead"
 

@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.defaults import may_finish
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import spread_keys
 from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
@@ -37,6 +38,7 @@ from swarmlab.scheduling.moves import (
     is_stop_first,
     predecessor_of,
 )
+from swarmlab.scheduling.orchestrator.one_shot import OneShotEvidence
 
 #: How long a replacement waits for the old task to stop. Source: SwarmKit `restart.go`.
 OLD_TASK_TIMEOUT = api.MINUTE
@@ -300,6 +302,12 @@ class ServiceContext:
         return not self.mode.is_job and not follows_docker(self.view)
 
     @cached_property
+    def _one_shot(self) -> OneShotEvidence | None:
+        if may_finish(self._pattern) and self.prepares_first:
+            return OneShotEvidence(self.service, self.view, self.now, self._check, rolls_back=self.rolling_back)
+        return None
+
+    @cached_property
     def data(self) -> ServiceData:
         """Where the local data of its replicas lies."""
         return ServiceData(self.view, self.service, self.service.spec)
@@ -345,6 +353,8 @@ class ServiceContext:
         labels: Mapping[str, str] | None = None,
     ) -> api.Task:
         """Return a new task for the slot. Its desired state is the goal; READY if it must wait."""
+        if self._one_shot is not None:
+            labels = {**(labels or {}), **self._one_shot.find_labels(key)}
         return replace(
             self._pattern,
             id=api.TaskId(api.new_id(ids)),

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.defaults import is_one_shot, monitor_time, start_timeout
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
@@ -31,11 +32,6 @@ from swarmlab.scheduling.facts.task_states import (
 )
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown, must_leave_node
-
-#: Time for a new task to run, in addition to the monitor time, before it counts as failed.
-UPDATE_TIMEOUT = api.Duration(10 * api.MINUTE)
-#: Service label that replaces `UPDATE_TIMEOUT`: "90s", "1h".
-TIMEOUT_LABEL = "swarmlab.update.timeout"
 
 IN_PROGRESS = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 PAUSED = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
@@ -87,7 +83,7 @@ class Rollout:
         self._config = config
         self._version = context.service.spec_version
         self._monitor = monitor_time(config)
-        self._timeout = api.Duration(self._monitor + timeout_of(context.service))
+        self._timeout = api.Duration(self._monitor + start_timeout(context.service.spec.annotations.labels))
         self._rollback = context.rolling_back
         self._passes_waiting = context.prepares_first
 
@@ -157,7 +153,7 @@ class Rollout:
                 self._parked.add(last.id)
             elif last.status.state < api.TaskState.RUNNING and is_live(last):
                 self._begin(key, last)
-            elif last.status.state == api.TaskState.RUNNING or has_finished(last):
+            elif last.status.state == api.TaskState.RUNNING or _has_succeeded(last):
                 self._end(key, ended_at(last))
 
     def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
@@ -169,7 +165,7 @@ class Rollout:
 
     def _failed_before(self, task: api.Task) -> bool:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
-        if not has_stopped(task) or not ended_without_shutdown(task) or has_finished(task):
+        if not has_stopped(task) or not ended_without_shutdown(task) or _has_succeeded(task):
             return False
         return task.status.state == api.TaskState.REJECTED or ended_at(task) <= created_at(task) + self._monitor
 
@@ -215,7 +211,8 @@ class Rollout:
         elif has_stopped(task) and not has_stopped(old):
             since = self._running_since[task.id]
             early = since is None or now - since <= self._monitor
-            if early and is_live(old) and is_live(task) and state != api.TaskState.ORPHANED and not has_finished(task):
+            is_own_end = is_live(old) and is_live(task) and state != api.TaskState.ORPHANED
+            if early and is_own_end and not _has_succeeded(task):
                 self._fail(task.id)
             if is_active:
                 self._end(key, now)
@@ -349,25 +346,8 @@ def _is_unplaced(slot: Sequence[api.Task]) -> bool:
     return bool(live) and all(map(waits_for_room, live))
 
 
-def monitor_time(config: api.UpdateConfig) -> api.Duration:
-    """Return how long a new task is monitored.
-
-    It is longer than the delay between slots, so a failure can stop the next one.
-    """
-    monitor = config.monitor if config.monitor is not None else api.Duration(0)
-    return api.Duration(config.delay + api.SECOND) if config.delay >= monitor else monitor
-
-
-def timeout_of(service: api.Service) -> api.Duration:
-    """Return the time for a new task of the service to run, in addition to the monitor time."""
-    text = service.spec.annotations.labels.get(TIMEOUT_LABEL)
-    if text is None:
-        return UPDATE_TIMEOUT
-    try:
-        timeout = api.parse_duration(text)
-    except api.InvalidSpec:
-        return UPDATE_TIMEOUT
-    return timeout if timeout > 0 else UPDATE_TIMEOUT
+def _has_succeeded(task: api.Task) -> bool:
+    return has_finished(task) and is_one_shot(task)
 
 
 def _update_identity(context: ServiceContext) -> tuple[object, ...]:

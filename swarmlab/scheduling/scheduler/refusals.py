@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.api.defaults import may_finish
+from swarmlab.api.defaults import is_one_shot
 from swarmlab.plugin import Group, Placement, Refusals
 from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
 from swarmlab.scheduling.facts.pending_causes import DATA, DATA_BLOCKED, PREDECESSOR, VOLUME_TAKEN
@@ -203,7 +203,7 @@ def _needs_operator(view: SchedulerView, task: api.Task, node: api.Node, refusal
         service = view.snapshot.service(other.service_id)
         if service is None or not is_active(other):
             return False
-        if service.id != task.service_id and (is_updating(service) or may_finish(other)):
+        if is_one_shot(other) or (service.id != task.service_id and is_updating(service)):
             return False
     return True
 

@@ -22,7 +22,7 @@ from swarmlab.api import (
     UpdateState,
     UpdateStatus,
 )
-from swarmlab.scheduling.orchestrator.update import monitor_time, timeout_of
+from swarmlab.api.defaults import monitor_time, start_timeout
 
 S = SECOND
 START_FIRST = UpdateOrder.START_FIRST
@@ -382,7 +382,7 @@ def test_defect_10_the_time_is_a_label_of_the_service() -> None:
 )
 def test_an_invalid_timeout_is_ten_minutes(text: str | None, expected: int) -> None:
     harness, web = with_service(1, labels={} if text is None else {"swarmlab.update.timeout": text})
-    assert timeout_of(harness.service(web)) == expected
+    assert start_timeout(harness.service(web).spec.annotations.labels) == expected
 
 
 def test_the_monitor_time_is_longer_than_the_delay() -> None:

@@ -1,0 +1,74 @@
+"""Evidence that a service is one-shot, as a migration is, so that exit code 0 does not fail its update.
+
+A server that daemonizes has the same spec and the same exit code, so only the past tells them apart. The history of a
+slot is short. The label `ONE_SHOT` therefore hands the answer on from task to task.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import cached_property
+
+from swarmlab import api
+from swarmlab.api.defaults import ONE_SHOT, is_known_server, is_one_shot, monitor_time
+from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.task_states import (
+    SlotKey,
+    ended_at,
+    has_finished,
+    is_live,
+    may_be_running,
+    slot_of,
+    tasks_at,
+)
+
+
+class OneShotEvidence:
+    """Labels the new tasks of one service, whose spec would suit a one-shot task."""
+
+    def __init__(
+        self,
+        service: api.Service,
+        view: Snapshot,
+        now: api.Instant,
+        is_dirty: Callable[[api.Task], bool],
+        *,
+        rolls_back: bool,
+    ) -> None:
+        self._service, self._view, self._now, self._is_dirty = service, view, now, is_dirty
+        self._rolls_back = rolls_back
+
+    def find_labels(self, key: SlotKey) -> dict[str, str]:
+        """Return the label for the next task of the slot. The first version in a slot has none."""
+        slot = self._list_tasks(key)
+        if not slot:
+            return {}
+        if not self._is_dirty(slot[-1]):
+            inherited = slot[-1].annotations.labels.get(ONE_SHOT)
+            return {ONE_SHOT: inherited} if inherited else {}
+        is_proven = self._has_evidence(slot) and not self._has_server
+        return {ONE_SHOT: "true" if is_proven else "false"}
+
+    def _list_tasks(self, key: SlotKey) -> list[api.Task]:
+        return [task for task in tasks_at(self._view, key) if task.desired_state < api.TaskState.REMOVE]
+
+    def _has_evidence(self, slot: Sequence[api.Task]) -> bool:
+        *earlier, last = slot
+        if not is_one_shot(last):
+            return has_finished(last)
+        if self._rolls_back or last.status.state not in (api.TaskState.STARTING, api.TaskState.RUNNING):
+            return True
+        # This version may be a server after all, unless it is in a crash loop.
+        failures = [task for task in earlier if task.status.state is api.TaskState.FAILED and task.spec == last.spec]
+        is_young = self._now - ended_at(last) <= monitor_time(api.update_config(self._service.spec))
+        return bool(failures) and is_young
+
+    @cached_property
+    def _has_server(self) -> bool:
+        """Whether any slot has or had a server. One replica of a server may exit with 0, too."""
+        mode = api.mode_of(self._service.spec)
+        for task in self._view.tasks_of(self._service.id):
+            if is_known_server(task):
+                return True
+            is_replaced = is_live(task) and may_be_running(self._view, task) and self._is_dirty(task)
+            if is_replaced and not self._has_evidence(self._list_tasks(slot_of(task, mode))):
+                return True
+        return False
