@@ -304,6 +304,16 @@ def add_listing(parser: Parser, filters: str) -> None:
     parser.switch("--no-trunc", "do not truncate the output")
 
 
+class _StoreTimeout(argparse.Action):
+    """Stores --timeout, and that it was given."""
+
+    def __call__(
+        self, parser: object, namespace: argparse.Namespace, values: object, option_string: object = None
+    ) -> None:
+        del parser, option_string
+        namespace.timeout, namespace.has_timeout = values, True
+
+
 def add_waiting(parser: Parser, until: str) -> None:
     """Add the flags of a command that may wait: --socket, --wait, --timeout, --detach, -q. `until` ends the wait."""
     add_connection(parser)
@@ -311,10 +321,12 @@ def add_waiting(parser: Parser, until: str) -> None:
     parser.add_argument(
         "--timeout",
         type=argparse_type(span),
+        action=_StoreTimeout,
         default=DEFAULT_TIMEOUT,
         metavar="DURATION",
-        help=f"timeout of --wait, which then exits with 3; 0: no limit (default {DEFAULT_TIMEOUT})",
+        help=f"timeout of --wait, which then exits with 3; 0: no limit (default {DEFAULT_TIMEOUT} without progress)",
     )
+    parser.set_defaults(has_timeout=False)
     parser.switch("-d, --detach", "do not wait (default); --detach=false is the same as --wait")
     parser.switch("-q, --quiet", "suppress progress output")
     parser.checks.append(should_wait)

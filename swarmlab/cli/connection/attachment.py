@@ -94,5 +94,5 @@ def wait_for_moves(options: argparse.Namespace) -> None:
             "--detach: this command makes the moves itself; 'swarmlab attach' would make them in the background"
         )
     options.wait = True
-    if "--timeout" not in options.line:
+    if not options.has_timeout:
         options.timeout = 0

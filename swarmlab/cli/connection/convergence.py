@@ -4,11 +4,13 @@ import argparse
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from typing import Concatenate, NamedTuple, ParamSpec
 
 from swarmlab import api
+from swarmlab.api.defaults import REPLACES, is_known_server
 from swarmlab.cli.connection.client import Client
+from swarmlab.cli.connection.milestones import Milestones, WaitLimit, list_milestones, list_pauses
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import should_wait
@@ -43,6 +45,7 @@ class ConvergenceStatus(NamedTuple):
     delayed_tasks: tuple[api.Task, ...] = ()
     #: Tasks that only an operator can unblock.
     blocked_tasks: tuple[api.Task, ...] = ()
+    milestones: Mapping[Hashable, int] = {}
 
 
 P = ParamSpec("P")
@@ -60,7 +63,7 @@ async def wait_for(
     """
     if not should_wait(options):
         return
-    deadline = time.monotonic() + options.timeout / 1e9 if options.timeout else float("inf")
+    limit = WaitLimit(options)
     progress = ProgressLine(quiet=bool(options.quiet))
     unblocked_at = time.monotonic()
     while True:
@@ -75,11 +78,10 @@ async def wait_for(
             progress.close()
             names = ", ".join(sorted({task.service_annotations.name for task in look.blocked_tasks}))
             raise CommandError("\n".join([f"blocked: {names}", *await _reasons(client, look.blocked_tasks)]))
-        if time.monotonic() >= deadline:
+        if limit.is_reached(look.milestones):
             progress.close()
             reasons = await _reasons(client, look.delayed_tasks)
-            waited = api.format_duration(options.timeout)
-            raise CommandError("\n".join([f"not done after {waited}: {look.text}", *reasons]), Exit.TIMED_OUT)
+            raise CommandError("\n".join([f"not done after {limit.text}: {look.text}", *reasons]), Exit.TIMED_OUT)
         await asyncio.sleep(_PERIOD)
 
 
@@ -157,8 +159,7 @@ async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.T
 
     if not (pending := sorted(filter(waits_for_room, tasks), key=slot_name)):
         return ()
-    from swarmlab.scheduling.facts.constraint import meets_constraints  # Slow imports.
-    from swarmlab.scheduling.moves import REPLACES
+    from swarmlab.scheduling.facts.constraint import meets_constraints  # A slow import.
 
     successors = {task.id for task in pending if REPLACES in task.annotations.labels}
     nodes = await client.list_nodes() if successors else ()
@@ -173,14 +174,13 @@ async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.T
 async def service_deployed(
     client: Client, service_id: api.ServiceId, stack: Sequence[api.ServiceId], *, rolled_back: bool
 ) -> ConvergenceStatus:
-    """Return `service_converged`, with the blocked tasks of the service and of its stack, on which it may depend."""
+    """Return `service_converged`, with the blocked tasks and the progress of its stack, on which it may depend."""
     look = await service_converged(client, service_id, rolled_back=rolled_back)
     if look.done:
         return look
-    wanted = api.Filters(
-        service_ids=tuple(stack) or (service_id,), desired_states=(api.TaskState.READY, api.TaskState.RUNNING)
-    )
-    return look._replace(blocked_tasks=await find_blocked(client, await client.list_tasks(wanted)))
+    tasks = await client.list_tasks(api.Filters(service_ids=tuple(stack) or (service_id,)))
+    milestones = {**list_milestones(tasks), **look.milestones}
+    return look._replace(blocked_tasks=await find_blocked(client, tasks), milestones=milestones)
 
 
 async def service_converged(
@@ -224,13 +224,14 @@ async def service_converged(
     running = {task.id for task in alive}
     meant = (task for task in fresh if task.id not in running and task.desired_state <= api.TaskState.RUNNING)
     late = tuple(sorted(meant, key=lambda task: (task.slot, task.id)))
+    milestones = list_milestones(everything)
     if (status := service.update_status) and is_updating(service):
         text += f"; {status.message or status.state.name.lower().replace('_', ' ')}"
-        return ConvergenceStatus(False, text, late)
+        return ConvergenceStatus(False, text, late, milestones=milestones | list_pauses(service, everything, fresh))
     ended = _not_replaced(fresh)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
-    complete = complete[: max(wanted - len(alive), 0)]
+    complete = [task for task in complete if not is_known_server(task)][: max(wanted - len(alive), 0)]
     if complete:
         text += f", {len(complete)} ended with exit code 0"
     missing = wanted - len(alive) - len(complete)
@@ -241,7 +242,7 @@ async def service_converged(
             is_old, f"{name}: {len(ended)} ended with exit code 0" if ended else f"{name}: no node is suitable"
         )
     young = any(_age(task.status.timestamp) < _SETTLED for task in alive)
-    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late)
+    return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late, milestones=milestones)
 
 
 def _find_previous(
@@ -328,7 +329,7 @@ def _job(service: api.Service, tasks: Sequence[api.Task]) -> ConvergenceStatus:
     text = f"{api.name_of(service)}: {len(complete)} of {total} tasks complete"
     if not done and not late:
         _check_ended(text, _not_replaced(current), 1)
-    return ConvergenceStatus(done, text, late)
+    return ConvergenceStatus(done, text, late, milestones=list_milestones(current))
 
 
 async def unconverged_services(client: Client) -> frozenset[api.ServiceId]:
@@ -352,6 +353,7 @@ async def cluster_converged(client: Client, apart: frozenset[api.ServiceId] = fr
     """Return whether all services have their tasks, except jobs and the services in `apart`."""
     late: list[api.Task] = []
     behind = []
+    milestones: dict[Hashable, int] = {}
     for service in await client.list_services():
         if api.mode_of(service.spec).is_job or service.id in apart:
             continue
@@ -359,7 +361,9 @@ async def cluster_converged(client: Client, apart: frozenset[api.ServiceId] = fr
         if not found.done:
             behind.append(found.text)
             late += found.delayed_tasks
-    return ConvergenceStatus(not behind, "; ".join(behind) or "all tasks are running", tuple(late))
+            milestones.update(found.milestones)
+    text = "; ".join(behind) or "all tasks are running"
+    return ConvergenceStatus(not behind, text, tuple(late), milestones=milestones)
 
 
 async def services_removed(client: Client, service_ids: Sequence[str], names: Sequence[str]) -> ConvergenceStatus:
@@ -368,7 +372,7 @@ async def services_removed(client: Client, service_ids: Sequence[str], names: Se
     lost = await _down_nodes(client) if tasks else frozenset()
     left = [task for task in tasks if task.node_id not in lost]
     text = f"{count_text(len(left), 'task')} left" if left else "removed"
-    return ConvergenceStatus(not left, f"{', '.join(names)}: {text}")
+    return ConvergenceStatus(not left, f"{', '.join(names)}: {text}", milestones=list_milestones(left))
 
 
 async def node_empty(client: Client, node_id: api.NodeId, name: str) -> ConvergenceStatus:
@@ -381,7 +385,17 @@ async def node_empty(client: Client, node_id: api.NodeId, name: str) -> Converge
     )
     if left and node_id in await _down_nodes(client):
         return ConvergenceStatus(True, f"{name}: down")
-    return ConvergenceStatus(not left, f"{name}: {count_text(len(left), 'task')} left", left)
+    text = f"{name}: {count_text(len(left), 'task')} left"
+    return ConvergenceStatus(
+        not left, text, left, milestones=await read_milestones(client, {task.service_id for task in left})
+    )
+
+
+async def read_milestones(client: Client, service_ids: Collection[api.ServiceId]) -> Milestones:
+    """Return the milestones of all tasks of these services. A task runs until its successor is prepared."""
+    if not service_ids:
+        return {}
+    return list_milestones(await client.list_tasks(api.Filters(service_ids=tuple(service_ids))))
 
 
 async def node_drained(

@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.attachment import wait_for_moves
 from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_node, find_object, names_of
-from swarmlab.cli.connection.convergence import ProgressLine
+from swarmlab.cli.connection.convergence import ProgressLine, read_milestones
 from swarmlab.cli.connection.kube_flag import with_kube_flag
+from swarmlab.cli.connection.milestones import WaitLimit
 from swarmlab.cli.diagnosis.pod_names import read_pod_names
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text, format_flapping, format_instant, print_line, show, show_data
@@ -418,7 +419,7 @@ def _read_plan(word: str) -> _PlanFile:
 
 async def _ended(client: Client, number: int, options: argparse.Namespace) -> api.RebalanceReport:
     """Wait for the end of a plan and return its report. Raises CommandError after --timeout."""
-    deadline = time.monotonic() + options.timeout / 1e9 if options.timeout else float("inf")
+    limit = WaitLimit(options)
     progress = ProgressLine(quiet=bool(options.quiet))
     while True:
         plans = (await client.rebalance_status()).plans
@@ -430,18 +431,18 @@ async def _ended(client: Client, number: int, options: argparse.Namespace) -> ap
         if report.state != "under way":
             progress.close()
             return report
-        if time.monotonic() >= deadline:
+        moving = {result.service for result in report.results if result.outcome not in _ENDED}
+        if limit.is_reached(await read_milestones(client, moving) if limit.needs_milestones else {}):
             progress.close()
             names = await names_of(client)
             late = ", ".join(names.of_move(result) for result in report.results if result.outcome not in _ENDED)
-            waited = api.format_duration(options.timeout)
             sequel = (
                 "the plan ends with this command, and 'swarmlab rebalance plan' shows the remaining moves"
                 if options.attaches_itself
                 else "the plan goes on, and 'swarmlab rebalance status' shows how far it is"
             )
             raise CommandError(
-                f"plan {number} still runs after {waited}: {_counts(report)}; not moved yet: {late}; "
+                f"plan {number} still runs after {limit.text}: {_counts(report)}; not moved yet: {late}; "
                 f"{sequel}; next time, --timeout 0 waits for the end of a plan",
                 Exit.TIMED_OUT,
             )

@@ -108,7 +108,7 @@ async def _choose_data_nodes(options: argparse.Namespace) -> None:
 
 
 def _refuse_other_flags(options: argparse.Namespace, *own: str) -> None:
-    apart = (*own, "words", "line", "service", "socket", "wait", "timeout", "detach", "quiet")
+    apart = (*own, "words", "line", "service", "socket", "wait", "timeout", "has_timeout", "detach", "quiet")
     others = [name for name, value in sorted(vars(options).items()) if value not in (None, []) and name not in apart]
     if others:
         raise UsageError(f"--{own[0]} cannot be combined with --{others[0]}".replace("_", "-"))

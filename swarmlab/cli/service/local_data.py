@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, find_node
 from swarmlab.cli.connection.convergence import ConvergenceStatus, find_blocked
+from swarmlab.cli.connection.milestones import list_milestones
 from swarmlab.cli.output.formats import print_line
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.scheduling.facts.constraint import meets_constraints
@@ -70,9 +71,10 @@ async def order_by_data(
     returning = {api.name_of(each.service) for each in list_bound_replicas(new, await client.list_resources())}
     nodes = await client.list_nodes()
 
-    def rank(name: str) -> tuple[int, bool]:
+    def rank(name: str) -> tuple[int, bool, bool]:
         spec = by_name[name]
-        return sum(meets_constraints(spec.task, node) for node in nodes), spec.replicated is not None
+        mode = api.mode_of(spec)
+        return sum(meets_constraints(spec.task, node) for node in nodes), not mode.is_global, mode.is_job
 
     groups = (
         group_by_volume({name: volumes[name] for name in sorted(each, key=rank)}) for each in group_by_volume(volumes)
@@ -230,9 +232,8 @@ async def check_arrivals(client: Client, service: api.Service, nodes: dict[int, 
     ]
     count = len(nodes) - len({task.slot for task in late})
     text = f"{api.name_of(service)}: {count} of {len(nodes)} replicas are on their nodes"
-    return ConvergenceStatus(
-        not late, text, tuple(task for task in late if not task.node_id), await find_blocked(client, late)
-    )
+    pending = tuple(task for task in late if not task.node_id)
+    return ConvergenceStatus(not late, text, pending, await find_blocked(client, late), list_milestones(tasks))
 
 
 def _warn_of_meeting(

@@ -1,0 +1,88 @@
+"""What counts as progress while a command waits without --timeout.
+
+A milestone is a state that a slot reaches with one version of its service. A crash loop repeats its milestones, and so
+makes no progress.
+"""
+
+import argparse
+from collections.abc import Hashable, Mapping, Sequence
+from time import monotonic_ns
+
+from swarmlab import api
+from swarmlab.api.defaults import monitor_time, start_timeout
+from swarmlab.scheduling.facts.service_health import place_of
+
+#: {milestone: how long it may last, in nanoseconds}
+Milestones = Mapping[Hashable, int]
+
+
+class WaitLimit:
+    """The limit of a wait. An explicit --timeout is a deadline, and the default limits the time without progress."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self._timeout: int = options.timeout
+        self.needs_milestones = self._timeout > 0 and not options.has_timeout
+        self.text = api.format_duration(options.timeout) + (" without progress" if self.needs_milestones else "")
+        self._reached_at: dict[Hashable, int] = {}
+        #: Milestones that have lasted since they were first reached.
+        self._open: set[Hashable] = set()
+        self._progress_at = monotonic_ns()
+
+    def is_reached(self, milestones: Milestones) -> bool:
+        """Take the milestones of a poll, and return whether the time is over."""
+        return 0 < self._timeout <= self._measure_stall(milestones if self.needs_milestones else {})
+
+    def _measure_stall(self, milestones: Milestones) -> int:
+        """Return the time since a milestone first began or ended, beyond the time that the present ones may last."""
+        now = monotonic_ns()
+        new, ended = milestones.keys() - self._reached_at.keys(), self._open - milestones.keys()
+        if new or ended:
+            self._progress_at = now
+        self._reached_at.update(dict.fromkeys(new, now))
+        self._open = (self._open | new) - ended
+        expected_ends = [self._reached_at[milestone] + duration for milestone, duration in milestones.items()]
+        return now - max([self._progress_at, *expected_ends])
+
+
+def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
+    """Return the milestones of the tasks that have not ended, and of completed jobs."""
+    retried = {_to_step(task) for task in tasks if task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)}
+    found: dict[Hashable, int] = {}
+    for task in tasks:
+        step, state = _to_step(task), task.status.state
+        is_wanted = task.desired_state <= api.TaskState.COMPLETE
+        if state <= api.TaskState.RUNNING or (is_wanted and state is api.TaskState.COMPLETE):
+            # Polls miss brief states. In a crash loop, they would find a new one from time to time.
+            is_retry = step in retried and state < api.TaskState.RUNNING
+            found[step, "retry" if is_retry else state, is_wanted] = _find_duration(task)
+    return found
+
+
+def list_pauses(service: api.Service, tasks: Sequence[api.Task], updated: Sequence[api.Task]) -> dict[Hashable, int]:
+    """Return the milestones of an update: the delay after each new task, and the monitor time after the last one."""
+    is_rollback = service.update_status is not None and service.update_status.state is api.UpdateState.ROLLBACK_STARTED
+    config = api.rollback_config(service.spec) if is_rollback else api.update_config(service.spec)
+    started = [task for task in updated if task.status.state >= api.TaskState.RUNNING]
+    remaining = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.RUNNING and task.node_id}
+    remaining.difference_update(map(place_of, started))
+    return dict.fromkeys(map(_to_step, started), config.delay if remaining else monitor_time(config))
+
+
+def _to_step(task: api.Task) -> Hashable:
+    return task.service_id, place_of(task), task.spec_version
+
+
+def _find_duration(task: api.Task) -> int:
+    """Return how long the task may keep its state."""
+    state = task.status.state
+    if task.status.err:
+        return 0
+    if task.desired_state > api.TaskState.COMPLETE:
+        return api.stop_grace_period(task.spec)
+    if state is api.TaskState.READY:
+        return api.restart_policy(task.spec).delay or 0
+    # A node reports nothing while it pulls an image, waits for a health check, or runs a job.
+    is_working = state is api.TaskState.RUNNING and task.job_iteration is not None
+    if is_working or state in (api.TaskState.PREPARING, api.TaskState.STARTING):
+        return start_timeout(task.service_annotations.labels)
+    return 0

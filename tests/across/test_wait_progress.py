@@ -1,0 +1,78 @@
+"""Without --timeout, --wait goes on while there is progress. Each poll advances the virtual time by two seconds."""
+
+import pytest
+
+from swarmlab import api
+from swarmlab.cli.connection import convergence, milestones
+
+pytestmark = pytest.mark.quick
+
+UPDATE = "service update --wait --image v2 web"
+
+
+@pytest.fixture
+def cluster(swarm, monkeypatch):
+    cluster = swarm(workers=2)
+
+    def tick():
+        cluster.pass_time("2s")
+        return cluster.cluster.elapsed
+
+    monkeypatch.setattr(milestones, "monotonic_ns", tick)
+    monkeypatch.setattr(convergence, "_PERIOD", 0)
+    monkeypatch.setattr(convergence, "_age", lambda instant: cluster.cluster.events.now - instant)
+    return cluster
+
+
+def measure(cluster, line):
+    """Return the exit code of the command, and its seconds."""
+    begun = cluster.cluster.elapsed
+    result = cluster.run(line)
+    return result.code, (cluster.cluster.elapsed - begun) / api.SECOND - 10
+
+
+@pytest.mark.parametrize(
+    ("flags", "times", "line"),
+    [
+        ("--replicas 2 --update-delay 45s", {}, UPDATE),
+        ("--mode global --update-monitor 45s", {}, UPDATE),
+        ("", {"prepare": "45s"}, UPDATE),
+        ("", {"start": "45s"}, UPDATE),
+        ("--stop-grace-period 45s", {"stop": "45s"}, UPDATE),
+        ("--stop-grace-period 45s", {"stop": "45s"}, "service rm --wait web"),
+        ("--replicas 2 --update-order start-first", {"start": "45s"}, "node drain --wait w1"),
+        ("--replicas 2", {"prepare": "45s"}, "node drain --wait w1"),
+        ("--mode replicated-job", {"run": "45s"}, UPDATE),
+    ],
+)
+def test_a_slow_change_succeeds(cluster, flags, times, line):
+    cluster.type(f"service create --name web {flags} v1")
+    for image in ("v1", "v2"):
+        cluster.model("web", image, **times)
+    code, seconds = measure(cluster, line)
+    assert (code, seconds >= 45) == (0, True)
+
+
+def test_a_rollback_has_its_own_delays(cluster):
+    cluster.type("service create --name web --rollback-monitor 45s v1", UPDATE)
+    assert measure(cluster, "service rollback --wait web")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "limit"),
+    [
+        ("service update --wait --reserve-cpu 9 --update-monitor 5m web", 30),
+        ("service update --wait --reserve-cpu 3 --update-monitor 5m web", 30),
+        ("service create --wait --name loop fails", 30),
+        ("service create --wait --name loop --restart-delay 20s fails", 50),
+        ("service create --wait --name loop --label swarmlab.update.timeout=20s hangs", 50),
+        (f"{UPDATE} --update-delay 10s --timeout 30s", 28),
+    ],
+)
+def test_a_stuck_service_and_an_explicit_timeout_end_the_wait(cluster, line, limit):
+    cluster.model("loop", "fails", start="1s", run="1ms", exit_code=1)
+    cluster.model("loop", "hangs", prepare="1h")
+    cluster.type("service create --name web --replicas 4 v1")
+    code, seconds = measure(cluster, line)
+    assert code == 3
+    assert limit <= seconds <= limit + 25
