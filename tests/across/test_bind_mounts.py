@@ -85,3 +85,20 @@ def test_a_rollback_keeps_the_replica_whose_successor_was_starting_elsewhere(cro
     before = cluster.tasks("db")
     cluster.type("service update --image slow --constraint-add node.hostname==w2 db", "service rollback db")
     assert (cluster.tasks("db"), cluster.pending("db")) == (before, [])
+
+
+@pytest.mark.parametrize(
+    ("flags", "start", "nodes"),
+    [
+        ("--mount type=bind,src=/srv/conf,dst=/c", "1s", 2),
+        ("--mount type=bind,src=/srv/conf,dst=/c", "1h", 1),
+        ("", "1h", 1),
+        ("--mount type=bind,src=/srv/conf,dst=/c --label swarmlab.return-to-data=true", "1s", 1),
+        ("--mount src=rows,dst=/c", "1s", 1),
+    ],
+)
+def test_scaling_down_keeps_pinned_replicas_then_healthy_ones_then_the_balance(crowded, flags, start, nodes):
+    cluster = crowded(f"--replicas 2 --label swarmlab.rebalance=never {flags}")
+    cluster.model("db", "postgres", start=start)
+    cluster.type("service scale db=4", "service scale db=2")
+    assert (len(cluster.tasks("db")), len(cluster.running("db"))) == (2, nodes)

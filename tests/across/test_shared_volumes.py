@@ -41,6 +41,7 @@ def deploy(tmp_path):
         [a_service("v"), a_service("w"), a_service("v", "w")],
         [a_service("v", replicas=2), a_service("v:ro", replicas=2)],
         [a_service("v"), a_service("v", on="==w3", mode="global")],
+        [a_service("v:ro", mode="replicated-job"), a_service("v")],
     ],
 )
 def test_a_stack_starts_together_and_stays_so(swarm, deploy, services):
@@ -237,3 +238,65 @@ def test_a_cluster_that_follows_docker_binds_no_replica(crowded, monkeypatch):
     service = cluster.service("db")
     monkeypatch.setattr("swarmlab.scheduling.facts.data_nodes.follows_docker", lambda view: True)
     assert ServiceData(cluster.view, service, service.spec).sources == {}
+
+
+JOB = f"service create --name backup --mode replicated-job {VOLUME}"
+
+
+@pytest.mark.parametrize("access", ["", ",readonly"])
+@pytest.mark.parametrize("before", ["service ls", "service scale db=0", "service rm db"])
+def test_a_job_starts_where_its_volume_is(crowded, access, before):
+    cluster = crowded(VOLUME)
+    cluster.type(before)
+    assert cluster.run(f"{JOB}{access} --replicas 2 tar").err == ""
+    assert cluster.running("backup") == {"w1": 2}
+
+
+@pytest.mark.parametrize("flags", ["--queue fcfs", "--strategy optimal", "--plugin gang"])
+def test_a_job_follows_its_volume_under_any_policy(swarm, flags):
+    cluster, label = swarm(flags), "--label swarmlab.gang=g" if "gang" in flags else ""
+    cluster.type(f"service create --name db {VOLUME} box", f"{JOB} {label} --replicas 2 tar")
+    assert cluster.running("backup") == dict.fromkeys(cluster.running("db"), 2)
+
+
+def test_the_tasks_of_a_job_take_the_available_copies_in_turn(swarm):
+    cluster = swarm(workers=4)
+    cluster.type(f"service create --name db --replicas 3 {VOLUME} box")
+    paused, *others = cluster.running("db")
+    cluster.type(f"node update --availability pause {paused}", f"{JOB} --replicas 4 tar")
+    assert cluster.running("backup") == dict.fromkeys(others, 2)
+
+
+def test_a_job_waits_for_its_volume_and_not_for_its_own_scratch_space(crowded):
+    cluster = crowded(VOLUME)
+    cluster.type(
+        "service create --name own --mode replicated-job --mount src=tmp,dst=/t --constraint node.hostname==w1 box"
+    )
+    cluster.model("own", "once", run="1s")
+    cluster.type("service update --image once own", "service update --image box --constraint-rm node.hostname==w1 own")
+    assert cluster.running("own") == {"w1": 1}
+    cluster.type("node drain w1", f"{JOB} tar")
+    assert len(cluster.tasks("own")) == 1
+    assert cluster.pending("backup") == ["it waits for its volume rows on w1, which is drained"]
+    assert "--give-up-data" not in cluster.type("explain backup")
+    cluster.type("service update --label-add swarmlab.return-to-data=false backup")
+    assert len(cluster.tasks("backup")) == 1
+
+
+def test_a_job_that_is_constrained_away_gets_a_warning_and_attracts_nobody(crowded):
+    cluster = crowded(VOLUME)
+    assert SPLIT in cluster.run(f"{JOB} --constraint node.hostname==w2 tar").err
+    cluster.type(f"service create --name next --mode replicated-job --replicas 2 {VOLUME} tar")
+    assert (cluster.running("backup"), cluster.running("next")) == ({"w2": 1}, {"w1": 2})
+
+
+@pytest.mark.parametrize("mode", ["replicated-job", "global-job"])
+@pytest.mark.parametrize("policy", [{"condition": "none"}, {"max_attempts": 1, "delay": "1s"}])
+def test_deploying_again_retries_only_a_failed_job(swarm, deploy, mode, policy):
+    cluster, job = swarm(), a_service(mode=mode, restart_policy=policy)
+    cluster.model("s_a", "box:latest", run="1s", exit_code=1)
+    deploy(cluster, job)
+    cluster.model("s_a", "box:latest", run="15s")
+    lines = [deploy(cluster, job)[0].lines[-1] for _ in range(3)]
+    assert lines == ["Restarted failed job s_a", "Unchanged service s_a", "Unchanged service s_a"]
+    assert cluster.tasks("s_a", api.TaskState.COMPLETE)

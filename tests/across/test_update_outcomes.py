@@ -38,6 +38,7 @@ def wait(cluster):
         (f"{VOLUME} --label swarmlab.return-to-data=1h", ["node drain w1"], "0/1 (blocked)", 3, "for at most 1h"),
         (VOLUME, [f"{FILL} box", GROW], "1/1 (update blocked)", 1, "needs 2 CPUs"),
         (VOLUME, [f"{FILL} --mode replicated-job box", GROW], "1/1 (update blocked)", 3, "needs 2 CPUs"),
+        (VOLUME, [f"{FILL} --restart-condition on-failure box", GROW], "1/1 (update blocked)", 1, "needs 2 CPUs"),
         (VOLUME, [f"{FILL} --stop-grace-period 1h slow", GROW, "service rm big"], "1/1 (update blocked)", 3, "2 CPUs"),
         ("", ["service update --constraint-add node.hostname==w9 db"], "1/1 (update blocked)", 1, "constraints"),
         (
@@ -163,3 +164,72 @@ def test_the_warning_about_capacity_counts_no_completed_task(crowded):
     cluster.pass_time("10s")
     assert cluster.run("service update --reserve-cpu 3 db").err == ""
     assert "on w1, which has too little free capacity" in cluster.run("service update --reserve-cpu 5 db").err
+
+
+@pytest.mark.parametrize(
+    ("versions", "succeeds"),
+    [
+        ("done done done", True),
+        ("done fails done", True),
+        ("serves done", False),
+        ("serves done done done", False),
+        ("serves fails done", False),
+        ("fails done done", False),
+        ("done serves done", False),
+    ],
+)
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+def test_only_a_finished_version_makes_a_service_one_shot(swarm, versions, succeeds, condition):
+    """A single replica without a history, so that no other task tells what the service is."""
+    cluster = swarm(workers=1, history=0)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "fails", run="1s", exit_code=1)
+    first, *later = versions.split()
+    cluster.type(f"service create --name db --restart-condition {condition} {first}")
+    for image in later:
+        cluster.type(f"service update --force --image {image} db")
+        cluster.pass_time("10s")
+    assert cluster.service("db").update_status.state.name == ("COMPLETED" if succeeds else "PAUSED")
+
+
+@pytest.mark.parametrize(("run", "seconds", "state"), [("4s", 0, "COMPLETED"), ("20s", 20, "PAUSED")])
+def test_a_migration_is_corrected_while_its_retry_runs(swarm, run, seconds, state):
+    cluster = swarm(workers=1)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "fails", run=run, exit_code=1)
+    cluster.type("service create --name db --restart-condition on-failure --restart-delay 0s done")
+    cluster.type("service update --image fails db")
+    cluster.pass_time(f"{seconds}s")
+    assert cluster.tasks("db")
+    cluster.type("service update --image done db")
+    assert cluster.service("db").update_status.state.name == state
+
+
+def test_one_replica_that_has_exited_does_not_make_a_server_one_shot(swarm):
+    cluster = swarm()
+    for image in ("v1", "v2"):
+        cluster.model("db", image, run="1s")
+    cluster.type("service create --name db --restart-condition on-failure --update-delay 3s v1")
+    cluster.model("db", "v1")
+    cluster.type("service scale db=3", "service update --image v2 db")
+    assert len(cluster.tasks("db")) == 2
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_the_wait_fails_if_an_update_has_continued_until_no_server_is_left(swarm, mode):
+    cluster = swarm()
+    cluster.model("db", "v2", run="1s")
+    cluster.type(f"service create --name db --mode {mode} --restart-condition none --update-failure-action continue v1")
+    cluster.type("service update --image v2 db")
+    result = cluster.run("service update --wait --timeout 1ms db")
+    assert (result.code, "ended with exit code 0" in result.err) == (1, True)
+
+
+def test_a_node_that_is_down_counts_for_no_other_reason(swarm):
+    cluster = swarm()
+    cluster.in_server(lambda: cluster.cluster.kill_worker("w1"))
+    cluster.pass_time("30s")
+    cluster.type("service create --name db --reserve-cpu 9 v1")
+    assert cluster.pending("db") == [
+        "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"
+    ]

@@ -10,8 +10,8 @@ from swarmlab.cli.output.filters import OBJECT_FILTERS, enum_filter, filtered
 from swarmlab.cli.output.formats import format_labels, plain, show_list
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.ports import format_ports
-from swarmlab.scheduling.facts.pending_causes import waits_for_data
-from swarmlab.scheduling.facts.service_health import FAILED_UPDATES, counts_completions, place_of, slot_name
+from swarmlab.scheduling.facts.pending_causes import describe_blocked
+from swarmlab.scheduling.facts.service_health import FAILED_UPDATES, counts_completions
 from swarmlab.scheduling.facts.task_states import is_updating
 
 #: Ends of the column REPLICAS after a failed or blocked update.
@@ -109,12 +109,7 @@ async def _find_blocked(client: Client, rows: Sequence[ServiceRow]) -> dict[api.
     }
     if not (ids := tuple(sorted(updating | mounting))):
         return {}
-    wanted = api.Filters(service_ids=ids, desired_states=(api.TaskState.READY, api.TaskState.RUNNING))
-    tasks = sorted(await client.list_tasks(wanted), key=lambda task: -task.slot)
-    outdated = {(task.service_id, place_of(task)) for task in tasks if task.status.state is api.TaskState.RUNNING}
-    return {
-        task.service_id: f"{slot_name(task)}: {task.status.err}"
-        for task in tasks
-        if task.status.state is api.TaskState.PENDING and task.status.err
-        if waits_for_data(task) or (task.service_id in updating and (task.service_id, place_of(task)) in outdated)
-    }
+    wanted = api.Filters(
+        service_ids=ids, desired_states=(api.TaskState.READY, api.TaskState.RUNNING, api.TaskState.COMPLETE)
+    )
+    return describe_blocked(await client.list_tasks(wanted), updating)

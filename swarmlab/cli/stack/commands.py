@@ -27,6 +27,7 @@ from swarmlab.cli.stack.networks import connect_services
 from swarmlab.formats.compose.stack_file import FileSource, Stack, read_stack
 from swarmlab.formats.notation.errors import CommandError, UsageError, quote, suggest_names
 from swarmlab.scheduling.allocator.carriers import carrier_of
+from swarmlab.scheduling.facts.task_states import has_finished, is_live, slot_of
 
 #: How a new image with an old name is rolled out.
 _NEW_IMAGE = (
@@ -37,7 +38,7 @@ _NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
 
 
 async def deploy(options: argparse.Namespace) -> None:
-    """Create or update the services of a compose file; unchanged services are not touched."""
+    """Create or update the services of a compose file; unchanged services are not touched, except failed jobs."""
     if not options.compose_file:
         raise UsageError("-c FILE is missing", "swarmlab stack deploy")
     if not _NAME.fullmatch(options.stack):
@@ -103,15 +104,26 @@ async def _make_service(
         return service.id, True
     if _stack_of(present) != stack:
         raise CommandError(f"service {name} already exists and does not belong to stack {stack}", Exit.CONFLICT)
-    if spec == present.spec:
+    if spec == present.spec and not await _is_failed_job(client, present):
         print_line(f"Unchanged service {name}")
         return present.id, False
     await update_spec(client, present, spec)
-    print_line(f"Updated service {name}")
+    print_line(f"Restarted failed job {name}" if spec == present.spec else f"Updated service {name}")
     if replicas(present.spec) != replicas(spec):
         _warn(f"service {name}: {replicas(present.spec)} replicas become {replicas(spec)}, as in the stack file")
     await warn(client, spec)
     return present.id, True
+
+
+async def _is_failed_job(client: Client, service: api.Service) -> bool:
+    """Return whether the current run of a job has a slot that has not completed, and is not restarted."""
+    if service.job_status is None:
+        return False
+    mode = api.mode_of(service.spec)
+    tasks = await client.list_tasks(api.Filters(service_ids=(service.id,)))
+    current = [task for task in tasks if task.job_iteration == service.job_status.job_iteration]
+    filled = {slot_of(task, mode) for task in current if is_live(task) or has_finished(task)}
+    return any(slot_of(task, mode) not in filled for task in current)
 
 
 def _warn(text: str) -> None:

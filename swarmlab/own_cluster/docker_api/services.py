@@ -15,6 +15,8 @@ from swarmlab.own_cluster.docker_api import queries
 from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
 from swarmlab.own_cluster.docker_api.distribution import require_digest
 from swarmlab.own_cluster.docker_api.requests import DockerRequest, HandlerTable
+from swarmlab.scheduling.facts.pending_causes import describe_blocked
+from swarmlab.scheduling.facts.task_states import is_updating
 
 _FILTERS = frozenset({"id", "name", "label", "mode", "runtime"})
 
@@ -35,6 +37,7 @@ async def list_services(client: Client, request: DockerRequest) -> DockerAnswer:
     if with_status and services:
         found = await client.list_service_statuses([service.id for service in services])
         statuses = {status.service_id: status for status in found}
+    services = await _with_blocking_reasons(client, services)
     return DockerAnswer(value=[service_to_json(service, statuses.get(service.id)) for service in services])
 
 
@@ -44,7 +47,22 @@ async def inspect_service(client: Client, request: DockerRequest) -> DockerAnswe
     service = await queries.find_named(client, api.Service, request)
     if insert_defaults:
         service = await client.get_service(service.id, insert_defaults=True)
+    [service] = await _with_blocking_reasons(client, [service])
     return DockerAnswer(value=service_to_json(service))
+
+
+async def _with_blocking_reasons(client: Client, services: Sequence[api.Service]) -> tuple[api.Service, ...]:
+    """Return the services with the reason in the message of each blocked update. Docker's API has no other field."""
+    updating = tuple(service.id for service in services if is_updating(service))
+    wanted = api.Filters(service_ids=updating, desired_states=(api.TaskState.READY, api.TaskState.RUNNING))
+    reasons = describe_blocked(await client.list_tasks(wanted), updating) if updating else {}
+    shown = {service.id: service for service in services}
+    for service_id, reason in reasons.items():
+        status = shown[service_id].update_status
+        assert status is not None
+        status = replace(status, message=f"{status.message}; blocked: {reason}")
+        shown[service_id] = replace(shown[service_id], update_status=status)
+    return tuple(shown.values())
 
 
 async def create_service(client: Client, request: DockerRequest) -> DockerAnswer:

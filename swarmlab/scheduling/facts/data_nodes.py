@@ -209,4 +209,6 @@ def list_remedies(task: api.Task) -> tuple[str, ...]:
     """Return `describe_ways_out` for a pending task."""
     service = task.service_annotations
     first, *others = describe_ways_out(task.spec, service.labels, service.name, task.slot)
+    if task.job_iteration is not None:
+        return (others[-1],)  # The location of its data is not stored, so the flags cannot change it.
     return "add a node" if read_cause(task).code == VOLUME_TAKEN else first, *others

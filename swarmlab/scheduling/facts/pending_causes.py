@@ -4,9 +4,11 @@ A code is one of those below, or an `api.PendingCode` whose values are the filte
 """
 
 import re
+from collections.abc import Container, Sequence
 from typing import Final
 
 from swarmlab import api
+from swarmlab.scheduling.facts.service_health import place_of, slot_name
 from swarmlab.scheduling.facts.task_states import waits_for_room
 
 #: The node with its data does not take it.
@@ -64,6 +66,18 @@ def waits_for_data(task: api.Task) -> bool:
 def waits_for_any_node(task: api.Task) -> bool:
     """Return whether room on some node would let the task start."""
     return waits_for_room(task) and read_cause(task).code not in _BY_DATA
+
+
+def describe_blocked(live: Sequence[api.Task], updating: Container[api.ServiceId]) -> dict[api.ServiceId, str]:
+    """Return, by service, why a replica waits for its data, or a new task of an update finds no node."""
+    running = {(task.service_id, place_of(task)) for task in live if task.status.state is api.TaskState.RUNNING}
+    pending = [task for task in live if task.status.state is api.TaskState.PENDING and task.status.err]
+    reasons: dict[api.ServiceId, str] = {}
+    for task in sorted(pending, key=lambda task: task.slot):
+        is_successor = task.service_id in updating and (task.service_id, place_of(task)) in running
+        if is_successor or waits_for_data(task):
+            reasons.setdefault(task.service_id, f"{slot_name(task)}: {task.status.err}")
+    return reasons
 
 
 def find_queue_place(task: api.Task) -> int:

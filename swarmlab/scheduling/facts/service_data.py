@@ -10,6 +10,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.framework.store.snapshot import ObjectTable
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import (
+    RETURN_TO_DATA,
     DataHome,
     find_binding_data,
     find_common_volume,
@@ -39,6 +40,15 @@ class _RecordIndex:
 _index_records = lru_cache(1)(_RecordIndex)
 
 
+def find_local_volumes(view: Snapshot, spec: api.ServiceSpec) -> dict[str, bool]:
+    """Return `find_named_volumes` without those that are declared as shared or disposable."""
+    volumes, spec = find_named_volumes(spec.task), replace(spec, replicated=api.ReplicatedService())
+    if not volumes or not remembers_data(view, spec):
+        return {}
+    local = find_binding_data(spec, read_shared_storage(view), volumes)
+    return {name: writes for name, writes in volumes.items() if name in local}
+
+
 class ServiceData:
     """The local data of the replicas of one service, in one view. `spec`: the spec of the service, or a new one."""
 
@@ -49,8 +59,14 @@ class ServiceData:
         #: As from `find_binding_data`; empty if the replicas may run anywhere.
         self.sources: Mapping[str, bool] = {}
         mounts = [mount for mount in find_mounted_data(spec.task) if mount.is_local]
-        if mounts and remembers_data(view, spec):
-            written = set() if all(mount.is_writable for mount in mounts) else self._find_written()
+        if not mounts:
+            return
+        written = set() if all(mount.is_writable for mount in mounts) else self._find_written()
+        if spec.replicated_job is not None:
+            self.sources = {
+                name: True for name, writes in find_local_volumes(view, spec).items() if writes or name in written
+            }
+        elif remembers_data(view, spec):
             self.sources = find_binding_data(spec, read_shared_storage(view), written)
 
     @classmethod
@@ -83,6 +99,12 @@ class ServiceData:
     def _list_writers(self, source: str) -> Sequence[ReplicaData]:
         return _index_records(self._view.table(api.Resource)).by_source.get(source, ())
 
+    @property
+    def pins_replicas(self) -> bool:
+        """Whether the replicas wait for their data even if its node is away. A mere bind mount is not awaited."""
+        has_label = RETURN_TO_DATA in self._spec.annotations.labels
+        return any(is_certain or has_label for is_certain in self.sources.values())
+
     @cached_property
     def volumes(self) -> Sequence[str]:
         """The part of `sources` for which it waits for the nodes of other services."""
@@ -112,6 +134,8 @@ class ServiceData:
             return None
         record = load_replica_data(self._view, self._service, slot)
         home = record.find_home(self.sources)
+        if self._spec.replicated_job is not None:
+            return self._find_job_home(slot, home)
         if home is not None and self._view.node(home.node) is not None:
             return home if home.is_certain else self._copies.get(home.node, home)
         if unreported := self._find_unreported(record):
@@ -119,10 +143,25 @@ class ServiceData:
         if home is None and slot in self._inherited:
             return self._inherited[slot]
         if joined := self._joined.get(slot):
-            # It does not wait if its own data was given up, or if the other services may be what keeps it off the node.
-            may_conflict = joined.source not in self.volumes and api.node_takes_tasks(self._view.node(joined.node))
-            return joined._replace(is_optional=home is not None or may_conflict)
+            # It does not wait if its own data was given up.
+            return joined._replace(is_optional=home is not None or self._may_conflict(joined))
         return home
+
+    def _may_conflict(self, home: DataHome) -> bool:
+        """Return whether the other services of the volume may be what keeps a task off its node."""
+        return home.source not in self.volumes and api.node_takes_tasks(self._view.node(home.node))
+
+    def _find_job_home(self, slot: int, own: DataHome | None) -> DataHome | None:
+        """Return a copy of another service; the tasks of a job take turns. `own`: where the slot has run before."""
+        copies = [*self._copies.values()] or [*self._inherited.values()]
+        if not copies:
+            return own and own._replace(is_optional=True)  # It may be scratch space.
+        best = copies[0]
+        ready = [
+            each for each in copies if each.source == best.source and api.node_takes_tasks(self._view.node(each.node))
+        ]
+        home = ready[slot % len(ready)] if ready else best
+        return home._replace(is_optional=self._may_conflict(home))
 
     def _list_placed(self, service: api.Service, volume: str) -> Iterator[api.NodeId]:
         for task in sorted(filter(is_live, self._view.tasks_of(service.id)), key=age_key):
@@ -144,8 +183,9 @@ class ServiceData:
         return {node: found[node][0] for node in best}
 
     def _locate(self, volume: str) -> Iterable[api.NodeId]:
-        """Return the nodes on which other services write the volume; if there are none, those of its readers."""
-        view, nodes, readers = self._view, list[api.NodeId](), list[api.NodeId]()
+        """Return the nodes on which other services write the volume; else those of jobs that do, or of its readers."""
+        view = self._view
+        nodes, jobs, readers = list[api.NodeId](), list[api.NodeId](), list[api.NodeId]()
         for record in sorted(self._list_writers(volume), key=lambda each: (each.slot, each.since, each.service)):
             if (owner := view.by_name(api.Service, record.service)) and owner.id != self._service.id:
                 nodes.append(record.nodes[volume][0])
@@ -154,8 +194,9 @@ class ServiceData:
             # A global service on many nodes says nothing about where the data is.
             if not api.mode_of(user.spec).is_global or len(set(placed)) == 1:
                 ready = (node for node in placed if api.node_takes_tasks(view.node(node)))
-                (nodes if find_named_volumes(user.spec.task)[volume] else readers).extend(ready)
-        return dict.fromkeys([*filter(view.node, nodes)] or readers)
+                writers = jobs if api.mode_of(user.spec).is_job else nodes
+                (writers if find_named_volumes(user.spec.task)[volume] else readers).extend(ready)
+        return dict.fromkeys([*filter(view.node, nodes)] or jobs or readers)
 
     @cached_property
     def _joined(self) -> Mapping[int, DataHome]:

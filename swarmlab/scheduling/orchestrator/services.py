@@ -95,11 +95,11 @@ class ReplicatedOrchestrator(Orchestrator):
         kept = sorted(active)
         items: list[ProposalItem[SlotKey]] = []
         if len(kept) > wanted:
-            if context.data.sources:
+            if context.data.pins_replicas:
                 kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
             else:
                 serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
-                kept = choose_slots_to_keep(serving, wanted, context.find_branch)
+                kept = choose_slots_to_keep(serving, wanted, context.find_branch, keeps_running=context.prepares_first)
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
         new = list(
@@ -303,6 +303,8 @@ def choose_slots_to_keep(
     slots: Mapping[int, Sequence[api.Task]],
     count: int,
     find_branch: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
+    *,
+    keeps_running: bool = False,
 ) -> list[int]:
     """Return the numbers of the `count` slots that stay, ascending.
 
@@ -312,6 +314,7 @@ def choose_slots_to_keep(
     Unlike there, the same is then done for the branches of each placement preference, the outermost last.
 
     `slots`: {number: active tasks of the slot}, at least `count` of them.
+    `keeps_running`: a running task takes precedence over balance. In Docker, it does not.
     """
     order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
@@ -323,7 +326,10 @@ def choose_slots_to_keep(
             rank[number] = copies[paths[number][:depth]]
             copies[paths[number][:depth]] += 1
         placed.sort(key=rank.__getitem__)
-    return sorted([*placed, *(number for number in order if number not in paths)][:count])
+    ranking = [*placed, *(number for number in order if number not in paths)]
+    if keeps_running:
+        ranking.sort(key=lambda number: not _runs(slots[number]))
+    return sorted(ranking[:count])
 
 
 def free_slot_numbers(taken: Collection[int], with_data: Collection[int] = ()) -> Iterator[int]:

@@ -423,16 +423,19 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
 def count_shortages(refused: Sequence[Refusals]) -> tuple[api.Shortage, ...]:
     """Return each reason with the number of nodes that it excludes, most nodes first.
 
-    A node counts for each of its reasons. A filter may have several.
+    A node counts for each of its reasons, unless it is not available at all. A filter may have several.
     """
+    unready = next((refusal.mask for refusal in refused if refusal.plugin == READY), None)
     masks: dict[tuple[str, str], Flags] = {}
     for refusal in refused:
         key = refusal.plugin, refusal.reason
-        masks[key] = masks[key] | refusal.mask if key in masks else refusal.mask
+        mask = refusal.mask if unready is None or refusal.plugin == READY else refusal.mask & ~unready
+        masks[key] = masks[key] | mask if key in masks else mask
     counted = [(key, int(np.count_nonzero(mask))) for key, mask in masks.items()]
     return tuple(
         api.Shortage(plugin, format_shortage(plugin, reason, nodes), nodes)
         for (plugin, reason), nodes in sorted(counted, key=lambda entry: -entry[1])
+        if nodes
     )
 
 
@@ -467,7 +470,7 @@ def pending_reason(found: Sequence[api.Shortage], code: api.PendingCode | None =
 def refusal_reason(refused: Sequence[Refusals], place: int) -> api.Reason:
     """Return why one node refuses the group."""
     alone = [replace(refusal, mask=refusal.mask[place : place + 1]) for refusal in refused]
-    found = [shortage for shortage in count_shortages(alone) if shortage.nodes]
+    found = count_shortages(alone)
     if not found:
         return api.Reason("plugin", "the other tasks of the group take what is left")
     return api.Reason(pending_code(found), "; ".join(shortage.text for shortage in found))

@@ -19,9 +19,8 @@ from swarmlab.scheduling.facts.data_nodes import (
     find_longest_wait,
     name_on_node,
     read_shared_storage,
-    remembers_data,
 )
-from swarmlab.scheduling.facts.service_data import ServiceData
+from swarmlab.scheduling.facts.service_data import ServiceData, find_local_volumes
 from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, keeps_together, list_volume_users
 from swarmlab.scheduling.facts.task_states import is_live, may_be_running, reservations
 
@@ -81,20 +80,11 @@ def _has_room(view: Snapshot, node: api.Node, slot: tuple[api.ServiceId, int], w
     return not lacks_cpus and wanted.memory_bytes <= max(total.memory_bytes - memory, 0)
 
 
-def _find_local_volumes(view: Snapshot, spec: api.ServiceSpec) -> dict[str, bool]:
-    """Return `find_named_volumes` without those that are declared as shared or disposable."""
-    volumes, spec = find_named_volumes(spec.task), replace(spec, replicated=api.ReplicatedService())
-    if not volumes or not remembers_data(view, spec):
-        return {}
-    local = find_binding_data(spec, read_shared_storage(view), volumes)
-    return {name: writes for name, writes in volumes.items() if name in local}
-
-
 def _find_split_volumes(view: Snapshot, service: api.Service) -> Iterator[str]:
     """Yield a warning for each volume that the service and another one would have on different nodes."""
     name = api.name_of(service)
-    for volume, writes in _find_local_volumes(view, service.spec).items():
-        follows = service.spec.replicated is not None and keeps_together(view, service.spec, volume)
+    for volume, writes in find_local_volumes(view, service.spec).items():
+        follows = not api.mode_of(service.spec).is_global and keeps_together(view, service.spec, volume)
         for other in list_volume_users(view, volume, name):
             if not (writes or find_named_volumes(other.spec.task)[volume]):
                 continue

@@ -425,8 +425,11 @@ class StatusBatch:
                 items.append(ProposalItem(_NodeReport(node_id, update), (api.Update(changed),)))
         for task_id, status in sorted(self._tasks.items()):
             task = view.task(task_id)
-            if task is not None and _replaces(task.status, status):
-                applied = replace(status, applied_by=self._manager_id, applied_at=now)
+            if task is None:
+                continue
+            stored = _to_stored_status(task, status)
+            if _replaces(task.status, stored):
+                applied = replace(stored, applied_by=self._manager_id, applied_at=now)
                 items.append(ProposalItem(_TaskReport(task_id, status), (api.Update(replace(task, status=applied)),)))
         self._nodes, self._tasks = {}, {}
         return self.proposals.propose(items) if items else [], tuple(unchanged)
@@ -479,6 +482,14 @@ def _with_update(node: api.Node, update: NodeStatusUpdate) -> api.Node | None:
         description = replace(description, network=_whole_report(report, api.node_network(node)))
     changed = replace(node, status=status, description=description)
     return None if changed == node else changed
+
+
+def _to_stored_status(task: api.Task, reported: api.TaskStatus) -> api.TaskStatus:
+    """Return the status to store. A task has not failed if it was given up while its node was away, and is gone."""
+    is_lost = reported.state is api.TaskState.FAILED and reported.err.startswith(api.ENDED_WITH_NODE)
+    if is_lost and task.desired_state >= api.TaskState.SHUTDOWN:
+        return replace(reported, state=api.TaskState.SHUTDOWN, message=api.ENDED_WITH_NODE, err="")
+    return reported
 
 
 def _replaces(stored: api.TaskStatus, reported: api.TaskStatus) -> bool:

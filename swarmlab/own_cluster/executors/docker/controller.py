@@ -191,6 +191,8 @@ class DockerController:
                 await self._watch.wait_changed(version, INSPECT_SECONDS[False])
                 continue
             unavailable, self._stream = False, stream
+            if inspected is None and self._task.id not in self._node.present:
+                raise api.ExecutorError(f"{api.ENDED_WITH_NODE}; its exit code is unknown")
             if inspected is None:
                 raise api.ExecutorError(f"no such container: {self._name}")
             if overlays_of(self._task):

@@ -249,7 +249,7 @@ def _explain_pending(
         refused = tuple(
             replace(refusal, mask=refusal.mask & np.isin(np.arange(len(view.nodes)), places)) for refusal in refused
         )
-    found = tuple(shortage for shortage in count_shortages(refused) if shortage.nodes)
+    found = count_shortages(refused)
     open_ = view.capacity(group)[places] > 0
     gang = [shortage for shortage in (record.shortages if record is not None else ()) if shortage.filter == GANG]
     candidates = f"{int(open_.sum())} of {len(places)} nodes would take it"

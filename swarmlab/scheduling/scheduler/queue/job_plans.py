@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
+from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group
 from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
@@ -62,6 +63,10 @@ def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Grou
     for batch in index.batches(job):
         first = batch.tasks[0]
         group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
+        data = ServiceData.of_task(view.snapshot, first)
+        home = data.find_home(first.slot) if data is not None else None
+        if home is not None and not home.is_optional:
+            group = replace(group, constraints=(*group.constraints, f"node.id=={home.node}"))
         groups.append(replace(group, job=job))
     return list(map(view.register_group, groups))
 

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import (
+    ENDED_WITH_NODE,
     AssignmentsMessage,
     AssignmentsRequest,
     Change,
@@ -38,7 +39,7 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.control_plane.manager.dispatcher import Dispatcher
-from swarmlab.control_plane.manager.dispatcher.assignments import NodeStatusUpdate, StatusBatch
+from swarmlab.control_plane.manager.dispatcher.assignments import NodeStatusUpdate, StatusBatch, _to_stored_status
 from swarmlab.framework.component import (
     DELAY_TIMER,
     Disconnected,
@@ -253,3 +254,16 @@ def test_the_bound_of_orphans_is_an_argument(bound: Duration) -> None:
     view = a_view(node)
     effects = Dispatcher(random.Random(1), orphan_after=bound).step(BecameLeader(view), Instant(10**18))
     assert effects == [SetTimer(DELAY_TIMER, Instant(START + bound))]
+
+
+@pytest.mark.parametrize(
+    ("desired", "err", "stored"),
+    [
+        (TaskState.SHUTDOWN, ENDED_WITH_NODE, TaskState.SHUTDOWN),
+        (TaskState.RUNNING, ENDED_WITH_NODE, TaskState.FAILED),
+        (TaskState.SHUTDOWN, "task: non-zero exit (1)", TaskState.FAILED),
+    ],
+)
+def test_a_replaced_task_that_has_ended_with_its_node_has_not_failed(desired, err, stored):
+    task = Task(id=TaskId("t1"), node_id=N1, status=RUNNING, desired_state=desired)
+    assert _to_stored_status(task, TaskStatus(state=TaskState.FAILED, err=err)).state is stored

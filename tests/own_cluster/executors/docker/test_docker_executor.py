@@ -263,6 +263,10 @@ async def test_a_container_that_was_removed_under_us_ends_the_task(node: LiveExe
     assert error in ("task: non-zero exit (137)", f"no such container: web.3.{task.id}")
 
 
+async def test_a_container_that_was_lost_with_its_node_says_so(node: LiveExecutorHarness) -> None:
+    assert refused(await node.do(WAIT, node.task(FOREVER))).startswith("the task ended when its node stopped")
+
+
 async def test_running_out_of_memory_is_said(node: LiveExecutorHarness) -> None:
     """containerd watches for OOM kills only after the start, so the container waits for a signal."""
     task = node.task(
