@@ -36,6 +36,8 @@ from .lifetimes import HORIZON, ForecastCache, LifetimeForecast, expected_second
 PRINCIPLE = "fill what stays in use, let the rest run empty"
 #: Most tasks that move to empty one node.
 MOST_MOVES = 4
+#: Scale of scores that are below those of all other nodes without failures.
+LAST_SCORE = 1e-10
 
 
 class Lasting(Strategy):
@@ -45,10 +47,11 @@ class Lasting(Strategy):
     tasks of the group that it takes, plus `fit` x the share of its resources that stays free. The forecast comes from
     the run times of ended tasks, by service and size, and from the label `swarmlab.runtime`. While none is declared
     and tasks end at the same rate at any age, it places as `best-fit`. Nodes where this kind of task failed five times
-    in five minutes come last. Spread preferences come before the cost.
+    in five minutes come last. Spread preferences come before the cost. The largest empty node is opened first.
 
     Args:
         fit: Weight of the free resources, >= 0.
+        legacy: Do not prefer the largest of the empty nodes, as in releases up to 0.8.
     """
 
     name = "lasting"
@@ -56,10 +59,10 @@ class Lasting(Strategy):
     is_stateless = True
     is_node_local = True
 
-    def __init__(self, fit: float = 0.1) -> None:
+    def __init__(self, fit: float = 0.1, legacy: bool = False) -> None:
         if fit < 0:
             raise PluginError(self.name, "", f"fit is {fit:g}, wanted 0 or more")
-        self._fit = fit
+        self._fit, self._is_legacy = fit, legacy
         self._best_fit = BestFit()
         self._forecasts = ForecastCache()
 
@@ -67,7 +70,7 @@ class Lasting(Strategy):
         """Return the scores for the first tasks of the group. Tasks that a branch has added count as equal ones."""
         forecast = self._forecasts.of(view)
         if not forecast.is_informative(group):
-            return self._best_fit.score(group, nodes, view)
+            return self._open_largest(self._best_fit.score(group, nodes, view), nodes)
         running = forecast.running_of(group)
         alone = _share_alone(running, forecast.empty, (nodes.tasks > forecast.counts)[:, None] * running)
         return self._to_scores(alone, view.capacity(group), group, view)
@@ -137,7 +140,18 @@ class Lasting(Strategy):
             for _, total, free, need in resource_columns(group, view.nodes, every_device=True)
         ]
         cost = np.minimum(alone, 1) / taken + self._fit * sum(free) / len(free)
-        return build_scores(1 - cost / (1 + self._fit), group, view)
+        return self._open_largest(build_scores(1 - cost / (1 + self._fit), group, view), view.nodes)
+
+    def _open_largest(self, scores: Scores, nodes: NodeTable) -> Scores:
+        """Return the scores with smaller empty nodes last. They fit a task best, but leave no room for later ones."""
+        sizes = nodes.cpu_total / nodes.cpu_total.max(initial=1) + nodes.memory_total / nodes.memory_total.max(
+            initial=1
+        )
+        is_smaller = sizes < sizes.max(initial=0)
+        if self._is_legacy or not is_smaller.any():
+            return scores
+        last = np.minimum(scores.values, LAST_SCORE * sizes)
+        return Scores(np.where(is_smaller & (nodes.guests == 0), last, scores.values))
 
     def _other_scores(self, group: Group, view: ClusterView) -> Floats:
         """Return the weighted scores of plugins and affinity terms."""
@@ -189,14 +203,17 @@ class LastingMoves(Lasting):
         fit: Weight of the free resources, >= 0.
         tasks_per_move: With N >= 1, at most one move is made for every N tasks that the cluster has run.
         gain_seconds: Node time that each move must be expected to save, >= 0.
+        legacy: Do not prefer the largest of the empty nodes, as in releases up to 0.8.
     """
 
     name = "lasting-moves"
     is_stateless = True
     is_node_local = True
 
-    def __init__(self, fit: float = 0.1, tasks_per_move: int = 50, gain_seconds: float = 7200.0) -> None:
-        super().__init__(fit)
+    def __init__(
+        self, fit: float = 0.1, tasks_per_move: int = 50, gain_seconds: float = 7200.0, legacy: bool = False
+    ) -> None:
+        super().__init__(fit, legacy)
         if tasks_per_move < 1:
             raise PluginError(self.name, "", f"tasks_per_move is {tasks_per_move}, wanted 1 or more")
         if gain_seconds < 0:
