@@ -1,9 +1,10 @@
 """Completes a report: why a candidate moved nothing or made no difference, and the commands that run the winner."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
@@ -16,6 +17,13 @@ from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.registry import MOVER
 
 _NO_FAILURE = "No machine failed; to compare that, add '| failures:mtbf=8h,mttr=10m' to the workload."
+#: {metric or general aim: the objectives of `optimal` that serve it, the usual one first}
+_OBJECTIVES = {
+    **dict.fromkeys(("pack", "packing", "nodes_used", "node_hours"), ("pack",)),
+    **dict.fromkeys(("spread", "imbalance_cpu", "imbalance_memory"), ("balance", "load")),
+    **dict.fromkeys(("peak_cpu", "peak_memory", "fairness_cpu", "fairness_memory"), ("balance", "load")),
+    "imbalance_tasks": ("spread",),
+}
 
 
 def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -> TrialReport:
@@ -30,8 +38,32 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
             is_untested = lacks_failures(report.plan, runs) and not report.plan.setting.warmup
             standstill = f"{arm.label} moved no task. {_NO_FAILURE}" if is_untested else _describe_standstill(arm, runs)
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
-        comparisons.append(replace(comparison, standstill=standstill, why_same=why_same))
+        hints = tuple(_suggest_objectives(comparison, arms))
+        comparisons.append(replace(comparison, standstill=standstill, why_same=why_same, objective_hints=hints))
     return _with_commands(replace(report, comparisons=tuple(comparisons)), trial, own)
+
+
+def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iterator[str]:
+    """Yield a sentence for each arm of `optimal` whose objective is not the one for the deciding metrics."""
+    if any(effect.metric == "goal_cost" for effect in comparison.effects):
+        return  # A cost function replaces the objective.
+    names = comparison.aim.names if comparison.aim else [one.effect.metric for one in comparison.gate_figures]
+    judged = [metric for name in names if (metric := name.partition(":")[0]) in _OBJECTIVES]
+    # The code of another version may have other objectives.
+    optimal = {name: arm for name, arm in arms.items() if arm.strategy == "optimal" and not arm.ref}
+    used = {name: arm.parameters.get("objective", "balance") for name, arm in optimal.items()}
+    sides = [("--candidate-set", comparison.candidate, comparison.verdict == WORSE)]
+    sides += [("--baseline-set", one.baseline, one.verdict == BETTER) for one in comparison.by_baseline]
+    for flag, name, has_lost in sides:
+        if not judged or name not in used:
+            continue
+        serving = [objective for metric in judged for objective in _OBJECTIVES[metric]]
+        start = f"{arms[name].label} minimizes the objective {used[name]}"
+        if not set(serving) & set(used.values()):
+            subject = GENERAL_AIMS[judged[0]].words if judged[0] in GENERAL_AIMS else judged[0]
+            yield f"{start}; for {subject}, use {flag} objective={serving[0]}."
+        elif has_lost and used[name] == "balance" and "load" in set(serving) - set(used.values()):
+            yield f"{start}, which spreads replicas first; for an even load alone, use {flag} objective=load."
 
 
 def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:

@@ -140,6 +140,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     standstill: str = ""
     #: A sentence that says why the verdict is "same", unless another one does.
     why_same: str = ""
+    #: A sentence for each arm of `optimal` that is judged by a metric which another of its objectives serves.
+    objective_hints: tuple[str, ...] = ()
     #: Sentences about the experiment itself: metrics that were changed or have no value, and a missing objective.
     warnings: tuple[str, ...] = ()
     #: If it is inconclusive, a sentence with the largest loss that is not ruled out; or empty.
@@ -165,7 +167,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     def explanations(self) -> list[str]:
         """The sentences that say how the verdict came about."""
         difference = f"{self.first_difference} {self.overload_cause}".strip()
-        return [text for text in (self.standstill, self.why_same, difference, self.wait_cause) if text]
+        texts = (*self.objective_hints, self.standstill, self.why_same, difference, self.wait_cause)
+        return [text for text in texts if text]
 
     @property
     def judged(self) -> list[MetricChange]:

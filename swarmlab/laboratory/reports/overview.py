@@ -326,6 +326,7 @@ def list_notes(report: TrialReport) -> list[str]:
         *(f"{note}." for note in report.plugin_notes[:1]),
         *of_each(lambda one: one.warnings),
         *of_each(lambda one: [one.possible_loss]),
+        *(hint for one in comparisons for hint in one.objective_hints),
         *(f"{note}." for note in report.plugin_notes[1:]),
         *([report.replay.describe()] if report.replay else []),
         *of_each(
