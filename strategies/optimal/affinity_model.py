@@ -123,8 +123,8 @@ class AffinityModel:
                 yield {"kind": "near", "first": [cells(before, range(len(places)))] if first else [], "bound": bound}
 
     def costs(
-        self, places: Ints, cells: Callable[[Sequence[int], Sequence[int]], Cells], scale: int
-    ) -> Iterator[tuple[int, str, int, Cells, Cells]]:
+        self, places: Ints, cells: Callable[[Sequence[int], Sequence[int]], Cells]
+    ) -> Iterator[tuple[float, str, int, Cells, Cells]]:
         """Return (weight, kind, number, bound, counted) for each weighted term and place, for `cpsat.value_of`."""
         for rule, weight in self.weighted_terms:
             every = [row for service in rule.aims for row in self._rows_before(service, len(self._groups))]
@@ -135,11 +135,11 @@ class AffinityModel:
                     continue
                 there = int(rule.there[code])
                 if not term.avoid:
-                    yield round(weight * scale), "few", 1 + rule.own - there, bound, counted
+                    yield weight, "few", 1 + rule.own - there, bound, counted
                 elif term.most and (rule.own or rule.owners is not None):
-                    yield round(weight * scale), "over", term.most - there, bound, counted
+                    yield weight, "over", term.most - there, bound, counted
                 else:
-                    yield round(weight * scale), "beside", (term.most or int(rule.own)) - there, bound, counted
+                    yield weight, "beside", (term.most or int(rule.own)) - there, bound, counted
 
     def _add_term(self, at: int, group: Group, resolved: ResolvedTerm) -> None:
         """Add the rules of a term for a group."""

@@ -1,41 +1,55 @@
-"""Objectives of `optimal`, and a batch of groups as an optimisation problem over classes of equal nodes.
+"""A batch of groups as an optimisation problem over classes of equal nodes.
 
 Nodes are equal if all constraints and goals treat them alike: the same free resources, tasks, tasks of the services,
 room for each group, domains and scores. Each class keeps at most as many nodes as there are tasks to place. So the size
 of a problem depends on the batch and on the variety of the nodes, not on their number.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import FAILURES, ClusterView, Counts, Floats, Group, Ints, Placement, Plan, level, resource_columns
+from swarmlab.plugin import (
+    FAILURES,
+    ClusterView,
+    Counts,
+    Floats,
+    Group,
+    Ints,
+    Placement,
+    Plan,
+    ServiceId,
+    resource_columns,
+)
 
 from ..rebalance.leveling import spread_branches
-from ..rebalance.node_load import free_resources, total_resources
+from ..rebalance.node_load import free_resources
 from .affinity_model import AffinityModel, allowed_nodes, group_choices
 from .cpsat import create_goal, value_of
+from .objectives import BALANCE, DIGITS, UNEVENNESS, BatchObjective
 from .proofs import count_fitting, count_needed
 
-#: Objectives that are minimised after the number of unplaced tasks: {name: description}.
-OBJECTIVES = {
-    "spread": "sum over nodes of (tasks^2 + sum over the batch's services of (tasks of it)^2)",
-    "pack": "nodes in use",
-    "load": "sum over nodes of used(cpu)^2 + used(memory)^2, in thousandths of the node",
-}
-#: Scores are integers in thousandths; a score of 1 weighs as much as one unit of the objective.
+#: Beside an integer objective, scores are thousandths; a score of 1 weighs as much as one unit of the objective.
 SCORE = 1000
 
 Goal = dict[str, Any]
+#: (tasks or load of each node, {row: what each of its tasks adds on each place})
+_Heights = tuple[Ints | Floats, Mapping[int, Sequence[float]]]
 
 
 class BatchProblem:
     """A batch of groups on one view, as a problem for the solver."""
 
-    def __init__(self, groups: Sequence[Group], view: ClusterView, objective: str, scores: Sequence[Floats]) -> None:
-        """`scores` are those of plugins for each group. Without an objective, only the earlier goals count."""
+    def __init__(
+        self, groups: Sequence[Group], view: ClusterView, objective: BatchObjective, *, is_whole: bool
+    ) -> None:
+        """Without `is_whole`, only the goals before the objective count."""
+        self._objective = objective
+        self._name = objective.name if is_whole else ""
+        #: Whether the last goal has fractions, which `round_down` must remove for the solver.
+        self.is_fractional = is_whole and objective.settings.is_fractional
         self.groups = groups
         self._view = view
         self._nodes = view.nodes
@@ -67,21 +81,20 @@ class BatchProblem:
         self._own = {
             group.service: self._nodes.tasks_of(group.service).astype(np.int64) for group in groups if group.service
         }
-        self._tasks = (self._nodes.guests if objective == "pack" else self._nodes.tasks).astype(np.int64)
+        self._tasks = (self._nodes.guests if self._name == "pack" else self._nodes.tasks).astype(np.int64)
         self._faulty = np.array([self._nodes.failures_of(group) >= FAILURES for group in groups])
-        self._scores = [np.round(each * SCORE).astype(np.int64) for each in scores]
-        self._load = self._loads() if objective == "load" else []
+        self._scores = [each if self.is_fractional else _to_integers(each * SCORE) for each in objective.scores]
         self._domain_limits = [(at, *limit) for at, group in enumerate(groups) for limit in view.domain_limits(group)]
         self._select_places()
         #: Number of variables: one for each row and place with room.
         self.cells = int(np.count_nonzero(self._room[:, self.places])) if len(groups) else 0
-        self.scale = SCORE if objective and (self._affinity.weighted_terms or np.any(self._scores)) else 1
-        self._objective = objective
+        is_weighted = bool(self._affinity.weighted_terms or np.any(self._scores))
+        self.scale = SCORE if is_whole and is_weighted and not self.is_fractional else 1
 
     @cached_property
     def goals(self) -> list[Goal]:
         """Goals to minimise, the most important first."""
-        return [*self._goals(self._objective)]
+        return [*self._goals()]
 
     def counts_of(self, plan: Plan) -> list[list[int]]:
         """Return the variables of a plan: a row for each row of the problem, a column for each place."""
@@ -106,22 +119,33 @@ class BatchProblem:
                 placements.append(Placement.of(group.id, every))
         return Plan(tuple(placements))
 
-    def values(self, counts: Sequence[Sequence[int]]) -> list[int]:
+    def values(self, counts: Sequence[Sequence[int]]) -> list[float]:
         """Return the value of each goal for these variables."""
-        return [value_of(goal, counts) for goal in self.goals]
+        return [round(value_of(goal, counts), DIGITS) for goal in self.goals]
 
-    def with_bounds(self, placed: bool) -> list[Goal]:
-        """Return the goals, with a lower bound of the last one if it can be computed without a search.
-
-        `placed` means that every task has a node, so that no earlier goal leaves out a task.
-        """
-        *others, last = self.goals
-        if not _varies(last):
+    def with_bounds(self, placed: int) -> list[Goal]:
+        """Return the goals, with the lower bounds that need no search. The initial plan has `placed` tasks."""
+        if not _varies(self.goals[-1]):
+            *others, last = self.goals
             return [*others, {**last, "least": value_of(last, [])}]
-        if not placed or self.scale != 1 or not self.groups:
-            return self.goals
-        bounds = {"spread": self._least_squares, "pack": self._least_nodes}
-        return [*others, {**last, "least": bounds[self._objective]()}] if self._objective in bounds else self.goals
+        bounds = self._find_bounds(placed)
+        return [{**goal, "least": bounds.get(goal["name"], goal["least"])} for goal in self.goals]
+
+    def _find_bounds(self, placed: int) -> Mapping[str, float]:
+        limit = np.zeros((len(self._nodes), len(self.groups)), np.int64)
+        if self.is_fractional:
+            for row, room in zip(self.rows, self._room, strict=True):
+                limit[self.places, row.at] += room[self.places]
+            is_complete = placed == np.minimum(self._counts, limit.sum(axis=0)).sum()
+            # A better plan may replace several tasks with one of a higher priority.
+            may_shrink = not is_complete and len({group.priority for group in self.groups}) > 1
+            return self._objective.find_bounds(limit, 0 if may_shrink else placed)
+        if placed < self._counts.sum() or self.scale != 1:
+            return {}
+        if self._name == "spread":
+            limit[self.places] = self._counts
+            return {"spread": round(self._objective.find_bounds(limit, placed)["spread"])}
+        return {"pack": self._least_nodes()} if self._name == "pack" else {}
 
     def _min_unplaced(self, priority: int) -> int:
         """Return a lower bound on the unplaced tasks of a priority: by the room of each group, and by each resource."""
@@ -130,16 +154,6 @@ class BatchProblem:
         least = sum(max(0, self.groups[at].count - int(room[at].sum())) for at in among)
         fitting = count_fitting(self._need[:, among], self._counts[among], self._free[:, self.places].sum(axis=1))
         return max(least, int(self._counts[among].sum()) - fitting)
-
-    def _least_squares(self) -> int:
-        """Return the sum of squares if all tasks, and those of each service, are levelled without limits."""
-        total = 0
-        for base, added in self._squares():
-            held = base[self.places]
-            count = sum(self.groups[at].count for at in {self.rows[row].at for row in added})
-            poured = held + level(held, np.full(len(held), count), count, np.zeros(len(held), np.int64))
-            total += int((poured**2).sum()) + int((base**2).sum()) - int((held**2).sum())
-        return total
 
     def _least_nodes(self) -> int:
         """Return the nodes in use, plus the fewest nodes that provide the missing amount of each resource."""
@@ -162,15 +176,6 @@ class BatchProblem:
             "start": start,
         }
 
-    def _loads(self) -> list[tuple[str, Ints, Ints]]:
-        """Return (kind, total, thousandths in use) of CPU and memory."""
-        nodes, found = self._nodes, []
-        for kind in ("cpu", "memory"):
-            total, free = total_resources(nodes, kind), free_resources(nodes, kind)
-            share = np.round(1000 * (np.clip(total - free, 0, None) / np.maximum(total, 1)))
-            found.append((kind, total, np.where(total > 0, share, 0).astype(np.int64)))
-        return found
-
     def _select_places(self) -> None:
         """Divide the usable nodes into classes, and keep as many nodes of each as can get a task."""
         usable = np.flatnonzero(self._room.any(axis=0)) if len(self.groups) else np.array([], np.int64)
@@ -178,8 +183,9 @@ class BatchProblem:
         features += [codes for group in self.groups for codes in spread_branches(group, self._nodes)]
         features += self._affinity.node_features()
         features += [domains for _, domains, _ in self._domain_limits]
-        features += [column for _, total, used in self._load for column in (total, used)]
-        table = np.array([feature[usable].astype(np.int64) for feature in features])
+        if self._name in (BALANCE, "load"):
+            features += [*self._objective.squares.base, *self._objective.squares.weights]
+        table = np.array([feature[usable] for feature in features], np.float64)
         code = np.unique(table, axis=1, return_inverse=True)[1].reshape(-1) if len(usable) else usable
         kept: list[Ints] = []
         #: All nodes of each class, and the columns of the kept ones.
@@ -234,7 +240,7 @@ class BatchProblem:
         """Return (row, place, factor) of the variables that can be above 0."""
         return [(at, col, factor) for at in among for col in columns_ if self._room[at, self.places[col]] > 0]
 
-    def _goals(self, objective: str) -> Iterator[Goal]:
+    def _goals(self) -> Iterator[Goal]:
         every, columns_ = range(len(self.rows)), range(len(self.places))
         for priority in sorted({group.priority for group in self.groups}, reverse=True):
             among = [at for at in every if self._of[at].priority == priority]
@@ -253,30 +259,39 @@ class BatchProblem:
         if worse:
             yield create_goal("second choices", least=0, linear=worse)
         yield from self._preferences()
-        if not objective:
+        if not self._name:
             return
+        if self._objective.leveled:
+            yield self._sum_squares(UNEVENNESS, self._service_heights(self._objective.leveled))
         linear = []
         for at, col, _ in cells:
-            score = int(self._scores[self.rows[at].at][self.places[col]])
+            score = self._scores[self.rows[at].at].item(self.places[col])
             if score:
                 linear.append((at, col, -score))
         weight = self.scale
-        costs = list(self._affinity.costs(self.places, self._cells, self.scale))
-        if objective == "pack":
+        costs = list(self._affinity.costs(self.places, self._cells))
+        if not self.is_fractional:
+            costs = [(round(cost[0] * weight), *cost[1:]) for cost in costs]
+        if self._name == "pack":
             empty = self._tasks[self.places] == 0
             constant = weight * int(np.count_nonzero(self._tasks))
             used = [(weight, col) for col in columns_ if empty[col]]
-            yield create_goal(objective, constant=constant, linear=linear, used=used, costs=costs)
+            yield create_goal("pack", constant=constant, linear=linear, used=used, costs=costs)
             return
-        constant, squares = 0, []
-        for base, added in self._squares():
+        heights = [*self._load_heights(), *self._service_heights(self._objective.services)]
+        yield self._sum_squares(self._name, heights, linear=linear, costs=costs)
+
+    def _sum_squares(self, name: str, heights: Iterable[_Heights], **parts: Any) -> Goal:
+        """Return a goal with the squares of these heights on all nodes."""
+        constant, squares, weight = 0, [], self.scale
+        for base, added in heights:
             outside = np.ones(len(base), np.bool_)
             outside[self.places] = False
-            constant += weight * int((base[outside] ** 2).sum())
+            constant += weight * (base[outside] ** 2).sum().item()
             for col, node in enumerate(self.places.tolist()):
                 terms = [(at, col, added[at][col]) for at, _, _ in self._cells([*added], [col])]
-                squares.append((weight, int(base[node]), [term for term in terms if term[2]]))
-        yield create_goal(objective, constant=constant, linear=linear, squares=squares, costs=costs)
+                squares.append((weight, base.item(node), [term for term in terms if term[2]]))
+        return create_goal(name, constant=constant, squares=squares, **parts)
 
     def _preferences(self) -> Iterator[Goal]:
         """Return a goal for each level of spread preferences: the sum of squares over its branches."""
@@ -300,20 +315,23 @@ class BatchProblem:
                     squares.append((1, int(own[branch == code].sum()), self._cells(among, inside)))
             yield create_goal(f"spread over label {depth + 1}", squares=squares)
 
-    def _squares(self) -> Iterator[tuple[Ints, Mapping[int, Sequence[int]]]]:
-        """Yield (tasks or load of each node, {row: what each of its tasks adds on each place}), to be squared."""
-        for kind, total, used in self._load:
-            totals = total[self.places].tolist()
-            needs = {at: self._needs[row.at].get(kind, 0) for at, row in enumerate(self.rows)}
-            yield (
-                used,
-                {at: [round(1000 * need / all_) if all_ > 0 else 0 for all_ in totals] for at, need in needs.items()},
-            )
-        if not self._load:
-            one = [1] * len(self.places)
-            yield self._tasks, dict.fromkeys(range(len(self.rows)), one)
-            for service, own in self._own.items():
-                yield own, {at: one for at, group in enumerate(self._of) if group.service == service}
+    def _load_heights(self) -> Iterator[_Heights]:
+        """Yield the load of each resource. The root of its weight is a factor, so its square needs none."""
+        squares = self._objective.squares
+        for held, roots, loads in zip(squares.base, np.sqrt(squares.weights), squares.loads, strict=True):
+            base, added = held * roots, np.outer(loads, roots[self.places])
+            if not self.is_fractional:
+                base, added = _to_integers(base.round(DIGITS)), _to_integers(added.round(DIGITS))
+            yield base, {at: added[row.at].tolist() for at, row in enumerate(self.rows)}
+
+    def _service_heights(self, services: Iterable[ServiceId]) -> Iterator[_Heights]:
+        one = [1] * len(self.places)
+        for service in services:
+            yield self._own[service], {at: one for at, group in enumerate(self._of) if group.service == service}
+
+
+def _to_integers(values: Floats) -> Ints:
+    return np.round(values).astype(np.int64)
 
 
 def to_counts(plan: Plan, groups: Sequence[Group], view: ClusterView) -> Counts:

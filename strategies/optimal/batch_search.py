@@ -1,13 +1,12 @@
 """A batch of groups as a problem for the search by moves and swaps, and plans from its results."""
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 
 import numpy as np
 
 from swarmlab.plugin import (
     ClusterView,
     Counts,
-    Floats,
     Group,
     LocalSearch,
     Placement,
@@ -19,9 +18,10 @@ from swarmlab.plugin import (
 )
 
 from .batch_problem import to_counts
-from .objectives import SearchGoals
-from .proofs import count_fitting, count_needed, to_proof
-from .search_phases import PausedSearch, lower_cost
+from .objectives import BatchObjective
+from .proofs import check_bound, count_fitting, count_needed, to_proof
+from .search_goals import SearchGoals
+from .search_phases import PausedSearch, leave_local_minimum, lower_cost
 
 
 class BatchSearch:
@@ -35,23 +35,23 @@ class BatchSearch:
         start: Plan,
         groups: Sequence[Group],
         view: ClusterView,
-        objective: str,
-        scores: Sequence[Floats],
+        objective: BatchObjective,
         *,
         steps: float,
         seed: int,
-        levels_first: bool,
         holds_objective: bool,
     ) -> None:
         self._start, self.groups, self.view, self._objective = start, groups, view, objective
         self._problem = SearchProblem.of(groups, view, in_order=True)
-        self._goals = SearchGoals(self._problem, view, objective, scores, levels_first=levels_first)
+        self._goals = SearchGoals(self._problem, view, objective)
         self._search = LocalSearch(self._problem, to_counts(start, groups, view), steps, seed)
         self._before, self._holds_objective = self._search.values, holds_objective
         self._least_unplaced = [*self._bound_unplaced()]
         levels, tiers = len(self._least_unplaced), self._search.state.tiers[:-1]  # The last tier only breaks ties.
         self._names = ["unplaced"] * levels + [self._goals.names[tier] for tier in tiers]
         self._constants = [0.0] * levels + [self._goals.constants.get(tier, 0.0) for tier in tiers]
+        #: Cache of `BatchObjective.find_bounds`, by the number of placed tasks.
+        self._bounds: dict[int, Mapping[str, float]] = {}
         self.run = PausedSearch(self._search, self._phases())
 
     def _phases(self) -> Generator[None, None, bool]:
@@ -62,7 +62,11 @@ class BatchSearch:
             yield from search.fit(min(400.0, search.steps / 10 / len(least)))
         if self._holds_objective:
             return False
-        return (yield from lower_cost(search, self._objective)) and not self._problem.frozen.any()
+        if (yield from lower_cost(search, self._objective.name)):
+            return not self._problem.frozen.any()
+        if self._objective.settings.is_fractional:
+            yield from leave_local_minimum(search)
+        return False
 
     def to_plan(self, why: str, source: "BatchSearch | None" = None) -> Plan:
         """Return the best plan so far of this search, or of one on an earlier view. `why`: if it is not proven."""
@@ -115,7 +119,7 @@ class BatchSearch:
             missing.append(group.count - placement.total)
         for group, count in zip(self.groups, missing, strict=True):
             if count and (room := view.capacity(group)).any():
-                nodes, packs = view.nodes, self._objective == "pack"
+                nodes, packs = view.nodes, self._objective.name == "pack"
                 more = (
                     fill((-nodes.guests).argsort(kind="stable"), room, count)
                     if packs
@@ -139,19 +143,17 @@ class BatchSearch:
         problem, state, nodes = self._problem, self._search.state, self.view.nodes
         bounds: list[float | None] = [*self._least_unplaced, *[None] * (len(state.tiers) - 1)]
         most = np.minimum(state.wanted, problem.limit.sum(axis=0))
-        # Otherwise it is not known which tasks a plan has.
-        is_complete = sum(values[: len(self._least_unplaced)]) == (state.wanted - most).sum()
-        if not is_complete or self._goals.is_weighted.any() or problem.frozen.any():
+        placed = int(state.wanted.sum() - sum(values[: len(self._least_unplaced)]))
+        # Otherwise it is not known which tasks a plan has, or what they score.
+        is_plain = placed == most.sum() and not self._goals.is_weighted.any()
+        if problem.frozen.any():
             return bounds
-        if self._objective == "pack":
+        if is_plain and self._objective.name == "pack":
             usable, in_use = problem.limit.any(axis=1), nodes.guests > 0
             demand = (problem.need * most).sum(axis=1) - problem.free[:, usable & in_use].sum(axis=1)
             bounds[-1] = float(in_use.sum() + count_needed(-np.sort(-problem.free[:, usable & ~in_use]), demand))
-        elif self._objective == "spread":
-            parts = [(nodes.tasks_of(service), among) for service, among in problem.groups_by_service().items()]
-            levelled = (
-                held + level(held, problem.limit[:, among].sum(axis=1), int(most[among].sum()), held)
-                for held, among in (*parts, (nodes.tasks, list(range(len(most)))))
-            )
-            bounds[-1] = float(sum(each @ each for each in levelled))
-        return bounds
+        elif self._objective.settings.is_fractional or (is_plain and self._objective.name == "spread"):
+            if placed not in self._bounds:
+                self._bounds[placed] = self._objective.find_bounds(problem.limit, placed)
+            bounds = [*map(self._bounds[placed].get, self._names, bounds)]
+        return [*map(check_bound, bounds, self._to_values(values))]

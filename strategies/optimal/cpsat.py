@@ -12,6 +12,8 @@ from typing import Any
 
 #: Up to this range a square is modelled by its tangents, which are exact at integers; beyond it by a product.
 TANGENTS = 64
+#: Tangents beside the product in a goal of `round_down`. More take longer, and prove no more.
+ROUNDED_TANGENTS = 16
 
 
 def solve(problem: Mapping[str, Any]) -> dict[str, Any]:
@@ -149,6 +151,8 @@ class _CpSatModel:
         solver.parameters.catch_sigint_signal = False  # Ctrl-C is for the owner of this process.
         solver.parameters.random_seed = self._problem["seed"]
         solver.parameters.max_deterministic_time = max(self._left, 1e-3)
+        # With such large coefficients, the presolve of OR-Tools 9.15 can lose the optimum, and still reports a proof.
+        solver.parameters.cp_model_presolve = not goal.get("is_rounded")
         status = solver.solve(self._model)
         self._left -= solver.response_proto.deterministic_time
         if status in (self._cp.OPTIMAL, self._cp.FEASIBLE):
@@ -167,9 +171,10 @@ class _CpSatModel:
         return None
 
     def _expression(self, goal: Mapping[str, Any]) -> Any:
+        tangents = ROUNDED_TANGENTS if goal.get("is_rounded") else TANGENTS
         parts = [goal["constant"]]
         parts += [factor * self._cells[group, place] for group, place, factor in goal["linear"]]
-        parts += [weight * self._square(base, terms) for weight, base, terms in goal["squares"]]
+        parts += [weight * self._square(base, terms, tangents) for weight, base, terms in goal["squares"]]
         parts += [weight * self._used(place) for weight, place in goal["used"]]
         parts += [weight * self._cost(kind, number, *cells) for weight, kind, number, *cells in goal["costs"]]
         return sum(parts)
@@ -189,7 +194,7 @@ class _CpSatModel:
         self._model.add(held).only_enforce_if(missed.negated())
         return cost
 
-    def _square(self, base: int, terms: Sequence[tuple[int, int, int]]) -> Any:
+    def _square(self, base: int, terms: Sequence[tuple[int, int, int]], tangents: int) -> Any:
         """Return a variable with the lower bound (base + sum of factor x tasks)^2, which it equals in a minimum."""
         reach = [factor * self._most[group, place] for group, place, factor in terms]
         least, most = base + sum(each for each in reach if each < 0), base + sum(each for each in reach if each > 0)
@@ -197,7 +202,7 @@ class _CpSatModel:
         square = self._model.new_int_var(0, max(most * most, least * least), "square")
         step = 1
         if most - least > TANGENTS:
-            step = (most - least) // TANGENTS + 1
+            step = (most - least) // tangents + 1
             height = self._model.new_int_var(least, most, "height")
             self._model.add(height == total)
             self._model.add_multiplication_equality(square, [height, height])

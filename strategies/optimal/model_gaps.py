@@ -25,7 +25,7 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
         if any(last.get(aim, 0) > at for one in choices for aim in one.aims):
             yield "affinity to tasks that are placed later"
             break
-    if len(groups) > 1 and start.placements:
+    if len(groups) > 1 and start.placements and not view.are_independent(groups):
         after = view.after(start)
         for group in groups:
             limits = zip(view.domain_limits(group), after.domain_limits(group), strict=False)

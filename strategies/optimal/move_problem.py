@@ -22,8 +22,9 @@ from swarmlab.plugin import (
 from ..rebalance.level_counts import count_levelling_moves, match_steps
 from ..rebalance.leveling import ServiceTasks
 from .model_gaps import CHANGING_SCORES
-from .objectives import COST, SearchGoals, read_scores
+from .objectives import COST, BatchObjective, ObjectiveSettings, read_scores
 from .proofs import CHANGED, describe_gaps, to_proof
+from .search_goals import SearchGoals
 from .search_phases import PausedSearch, lower_cost
 
 
@@ -37,7 +38,7 @@ class MoveProblem:
     """The running groups of one view, and a search for their moves.
 
     With `is_cautious`, tasks go only where they fit now, and those that others depend on stay. That is for rules which
-    the search has no model of. See `SearchGoals` and `LocalSearch` for the other arguments.
+    the search has no model of. `price` is the cost of a move.
     """
 
     def __init__(
@@ -45,13 +46,12 @@ class MoveProblem:
         groups: list[Group],
         view: ClusterView,
         trigger: Trigger,
-        objective: str,
+        objective: ObjectiveSettings,
         price: float,
         *,
-        levels_first: bool,
         is_cautious: bool,
     ) -> None:
-        self._groups, self._view, self._objective, self._price = groups, view, objective, price
+        self._groups, self._view, self._objective, self._price = groups, view, objective.name, price
         home = self._home = self._count_tasks(view)
         problem = self._problem = RunningProblem.of_running(groups, view, home)
         problem.groups = [replace(group, preferences=view.spread_preferences(group)) for group in problem.groups]
@@ -69,7 +69,7 @@ class MoveProblem:
             if (scores[at] != read_scores(group, view, "")).any():
                 scores[at] = np.zeros(len(home))
                 self._gaps.append(CHANGING_SCORES)
-        self._goals = SearchGoals(problem, empty, objective, scores, levels_first=levels_first)
+        self._goals = SearchGoals(problem, empty, BatchObjective(objective, problem.groups, empty, scores))
         #: Equal for views on which a search can go on.
         self.key = (
             groups,

@@ -1,33 +1,33 @@
-"""The goals of `optimal` as costs of a `SearchProblem`. Placing and moving use the same ones."""
+"""The objectives of `optimal`. The greedy start, the solver, the search and the proofs all use these definitions."""
 
-from collections.abc import Callable, Sequence
+import operator
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
-from swarmlab.plugin import (
-    FAILURES,
-    ClusterView,
-    Counts,
-    DomainRule,
-    Floats,
-    Group,
-    Ints,
-    NodeContents,
-    SearchProblem,
-    merge_scores,
-)
+from swarmlab.plugin import ClusterView, Counts, Floats, Group, Ints, NodeContents, ServiceId, level, merge_scores
 
-from ..rebalance.leveling import spread_branches
 from ..rebalance.memory_load import MemoryLoad
 
-#: The objective with a plugin that has `swarmlab_cost`, and that of `optimal-moves` without one.
+#: The objective with a plugin that has `swarmlab_cost`, and the default one.
 COST, BALANCE = "cost", "balance"
-#: Most numbers of tasks in one call of the hook.
-MOST_COUNTS = 250_000
+#: The goal that precedes `BALANCE`.
+UNEVENNESS = "unevenness of services"
+#: {value of the parameter `objective`: formula}
+OBJECTIVES = {
+    BALANCE: "sum over nodes of (mean over cpu and memory of (reserved / mean task)^2 x mean node / node + sum over "
+    "services of (tasks of it)^2)",
+    "spread": "sum over nodes of (tasks^2 + sum over the batch's services of (tasks of it)^2)",
+    "pack": "nodes in use",
+    "load": "sum over nodes, cpu and memory of (reserved thousandths of the node)^2 x node / mean node",
+}
+#: Weight of the assumed memory in `BALANCE` if tasks reserve only CPU. It spreads those that reserve nothing.
+ASSUMED_WEIGHT = 1 / 16
+#: Decimal places of a value that count. The others depend on the order of the calculation.
+DIGITS = 9
 #: Weight of the scores that decide. The host enforces them; with this weight it seldom has to change a plan.
 DECIDING_WEIGHT = 1000.0
-_OBJECTIVE = SearchProblem.OBJECTIVE
-_LEVEL = _OBJECTIVE + 1
 
 
 def read_scores(group: Group, view: ClusterView, strategy: str) -> Floats:
@@ -42,160 +42,211 @@ def read_scores(group: Group, view: ClusterView, strategy: str) -> Floats:
     return scores
 
 
-class SearchGoals:
-    """Adds the goals to a problem.
+class ObjectiveSettings(NamedTuple):
+    """The parameters that select an objective."""
 
-    Args:
-        problem: A problem without costs.
-        view: The cluster without the tasks of the problem.
-        objective: One of `OBJECTIVES`, `COST` or `BALANCE`.
-        scores: Scores of the nodes for each group.
-        levels_first: Services without scores and weighted terms are levelled before the objective counts.
+    #: One of `OBJECTIVES`, or `COST`.
+    name: str
+    #: The parameter `legacy`.
+    is_legacy: bool = False
+    #: Whether `UNEVENNESS` precedes the objective.
+    levels_first: bool = False
+
+    @property
+    def is_fractional(self) -> bool:
+        """Whether the solver, which needs integers, gets an approximation from below."""
+        return self.name in (BALANCE, "load") and not self.is_legacy
+
+    @property
+    def is_for_solver(self) -> bool:
+        """Whether the solver has a model of the objective."""
+        return self.name != COST and not (self.is_legacy and self.name == BALANCE)
+
+    def describe(self) -> str:
+        """Return the formula."""
+        if self.is_legacy and self.name == "load":
+            return OBJECTIVES["load"].removesuffix(" x node / mean node")
+        return f"{UNEVENNESS}, {OBJECTIVES[self.name]}" if self.levels_first else OBJECTIVES[self.name]
+
+
+class LoadSquares(NamedTuple):
+    """The sum over resources and nodes of weight x (base + load of the new tasks)^2. Each resource is a row.
+
+    With weights proportional to 1 / capacity, the sum is least if all nodes have the same reserved share.
     """
 
+    #: A column for each node.
+    base: Floats
+    weights: Floats
+    #: The load of one task, with a column for each group.
+    loads: Floats
+
+    @classmethod
+    def of_tasks(cls, groups: Sequence[Group], view: ClusterView) -> "LoadSquares":
+        """Return the squares of the task counts."""
+        base = np.array([view.nodes.tasks], np.float64)
+        return cls(base, np.ones_like(base), np.ones((1, len(groups))))
+
+    @classmethod
+    def of_shares(cls, groups: Sequence[Group], view: ClusterView, *, by_size: bool) -> "LoadSquares":
+        """Return the squares of the reserved thousandths. `by_size` weights each by its node's relative size."""
+        held = NodeContents.of(view.nodes, {})
+        sizes = np.array([view.nodes.cpu_total, view.nodes.memory_total])
+        weights = (sizes > 0) * (1000 / np.maximum(sizes, 1)) ** 2
+        if by_size:
+            weights *= sizes / np.maximum(sizes.mean(axis=1, keepdims=True), 1)
+        loads = [(group.reservation.nano_cpus, group.reservation.memory_bytes) for group in groups]
+        return cls(np.array([held.cpu, held.memory], np.float64), weights, np.array(loads, np.float64).T)
+
+    @classmethod
+    def of_balance(
+        cls, groups: Sequence[Group], counts: Sequence[int], view: ClusterView, *, is_legacy: bool = False
+    ) -> "LoadSquares":
+        """Return `of_tasks`, but with tasks and nodes weighted by size. The mean task includes `counts` new ones."""
+        nodes, memory = view.nodes, MemoryLoad(view, measures=False)
+        tasks = int(nodes.tasks.sum()) + sum(counts)
+        resources = (
+            (nodes.cpu_total, nodes.cpu_total - nodes.cpu_free, [group.reservation.nano_cpus for group in groups]),
+            (memory.size, memory.used, [memory.of_task(group) for group in groups]),
+        )
+        base, weights, loads = np.zeros((2, len(nodes))), np.zeros((2, len(nodes))), np.zeros((2, len(groups)))
+        rows = 0
+        for sizes, used, needs in resources:
+            total = float(used.sum()) + sum(map(operator.mul, needs, counts))
+            if total > 0 and len(nodes):
+                base[rows], loads[rows] = used, needs
+                np.divide(sizes.sum() / len(nodes), sizes, out=weights[rows], where=sizes > 0)
+                weights[rows] /= (total / max(tasks, 1)) ** 2
+                rows += 1
+        needs_memory = any(
+            count and group.reservation.memory_bytes for group, count in zip(groups, counts, strict=True)
+        )
+        if rows == 2 and not (is_legacy or needs_memory or (nodes.memory_free < nodes.memory_total).any()):
+            return cls(base, weights * [[1 - ASSUMED_WEIGHT], [ASSUMED_WEIGHT]], loads)
+        return cls(base[:rows], weights[:rows] / rows, loads[:rows])
+
+    def find_costs(self, nodes: Ints, added: Floats) -> Floats:
+        """Return the cost of each of these nodes with an additional load."""
+        costs: Floats = ((self.base.take(nodes, axis=1) + added) ** 2 * self.weights.take(nodes, axis=1)).sum(axis=0)
+        return costs
+
+    def find_rise(self, earlier: Ints | int) -> Floats:
+        """Return what a task of the only group adds on each node, after `earlier` ones."""
+        rise: Floats = (self.weights * self.loads * (2 * self.base + (2 * earlier + 1) * self.loads)).sum(axis=0)
+        return rise.round(DIGITS)
+
+    def find_bound(self, limit: Counts | Ints, most: Ints, placed: int) -> float:
+        """Return the minimum of the continuous relaxation, in which each resource is divided freely and separately."""
+        bound = 0.0
+        for base, weights, loads in zip(self.base, self.weights, self.loads, strict=True):
+            room = np.einsum("ng,g->n", limit, loads)
+            counted = weights > 0
+            demand = np.sort(loads.repeat(most))[:placed].sum() - room[~counted].sum()
+            bound += _fill_evenly(base[counted], weights[counted], room[counted], demand)
+        return bound
+
+
+def _fill_evenly(base: Floats, weights: Floats, room: Floats, demand: float) -> float:
+    """Return the least sum of weight x (base + added)^2, where 0 <= added <= room adds up to `demand`.
+
+    Water-filling: all nodes that get some of it, and are not full, end at the same weight x load.
+    """
+    low, high = 0.0, float((weights * (base + room)).max(initial=0))
+    for _ in range(50):
+        middle = (low + high) / 2
+        if (middle / weights - base).clip(0, room).sum() < demand:
+            low = middle
+        else:
+            high = middle
+    return float((weights * (low / weights).clip(base, base + room) ** 2).sum())
+
+
+class BatchObjective:
+    """An objective for some groups, on a view without their tasks. `scores` has those of the nodes for each group."""
+
     def __init__(
-        self,
-        problem: SearchProblem,
-        view: ClusterView,
-        objective: str,
-        scores: Sequence[Floats],
-        *,
-        levels_first: bool = False,
+        self, settings: ObjectiveSettings, groups: Sequence[Group], view: ClusterView, scores: Sequence[Floats]
     ) -> None:
-        self._problem, self._view, self._nodes = problem, view, view.nodes
-        self._members = problem.groups_by_service()
-        #: {tier: name of its goal}, and {tier: the part of its value that no placement changes}.
-        self.names = {_OBJECTIVE: objective, _LEVEL: "unevenness of services"}
-        self.constants = dict.fromkeys((problem.TIES, _OBJECTIVE, _LEVEL), 0.0)
-        #: Whether scores or weighted terms apply to each group.
-        self.is_weighted = np.array([each.any() for each in scores])
-        #: The same without scores that are equal on all nodes, and those that hard terms give.
-        self._has_preference = np.array([np.ptp(each) > 0 for each in scores])
-        if self.is_weighted.any():
-            problem.linear[_OBJECTIVE] = -np.array(scores).T
-        for at, term, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
-            problem.rules.append(rule)
-            self.is_weighted[at] = True
-            self._has_preference[at] |= not term.hard
-        self._add_preferences()
-        failing = np.array([self._nodes.failures_of(group) >= FAILURES for group in problem.groups]).T
-        if failing.any() and problem.home is None:  # Such nodes take no moves, and a task that runs there may stay.
-            self.names[tier := max(self.names) + 1] = "tasks on nodes where they fail"
-            problem.linear[tier] = failing.astype(np.float64)
-        wanted = [(1, group.reservation.nano_cpus, group.reservation.memory_bytes) for group in problem.groups]
-        problem.loads = list(np.array(wanted, np.float64).T)
-        held = NodeContents.of(self._nodes, {})
-        #: Tasks, nano-CPUs and bytes on each node without the tasks of the problem.
-        self._base = np.array(
-            [held.tasks if objective in ("pack", COST) else self._nodes.tasks, held.cpu, held.memory], np.float64
-        )
-        {
-            "spread": self._add_spread,
-            "pack": self._add_pack,
-            "load": self._add_load,
-            BALANCE: self._add_balance,
-            COST: self._add_cost,
-        }[objective]()
-        if levels_first and objective == BALANCE:
-            self._add_service_squares(_LEVEL)
+        self.settings, self.name, self.scores = settings, settings.name, scores
+        self._groups, self._view = groups, view
+        #: `pack` and `COST` do not use it.
+        self.squares = self._create_squares()
+        #: {service: indices of its groups} if the objective adds (tasks of the service)^2 for each node.
+        self.services: dict[ServiceId, list[int]] = {}
+        for at, group in enumerate(groups):
+            if group.service and self.name in ("spread", BALANCE):
+                self.services.setdefault(group.service, []).append(at)
+        #: The same for `UNEVENNESS`. A service with a preference is left out, or that could never take effect.
+        self.leveled: dict[ServiceId, list[int]] = {}
+        for service, among in self.services.items():
+            if settings.levels_first and not any(map(self._has_preference, among)):
+                self.leveled[service] = among
 
-    def _add_preferences(self) -> None:
-        problem, alike = self._problem, dict[tuple[str, tuple[str, ...]], list[int]]()
-        for at, group in enumerate(problem.groups):
-            if group.preferences:
-                alike.setdefault((group.service, group.preferences), []).append(at)
-        top = _LEVEL + max((len(keys) for _, keys in alike), default=0)
-        for among in alike.values():
-            group = problem.groups[among[0]]
-            for depth, branches in enumerate(spread_branches(group, self._nodes)):
-                there = np.bincount(branches, self._nodes.tasks_of(group.service)).astype(np.int64)
-                problem.rules.append(DomainRule("square", branches, [], among, 0, there, top - depth))
-                self.names[top - depth] = f"spread over label {depth + 1}"
+    @property
+    def is_only_balance(self) -> bool:
+        """Whether the objective is `balance`, and no service has scores, soft affinity or placement preferences."""
+        has_preferences = self.leveled != self.services or any(group.preferences for group in self._groups)
+        return self.name == BALANCE and not (self.settings.is_legacy or has_preferences)
 
-    def _add_service_squares(self, tier: int) -> None:
-        """Add the sum over services and nodes of (tasks of the service)^2."""
-        problem = self._problem
-        factors = problem.squares[tier] = np.zeros(len(problem.groups))
-        for service, among in self._members.items():
-            if tier == _LEVEL and self._has_preference[among].any():
-                continue
-            own = self._nodes.tasks_of(service).astype(np.int64)
-            if len(among) > 1:
-                problem.rules.append(DomainRule("square", None, [], among, 0, own, tier))
-                continue
-            factors[among] = 1.0
-            if own.any():
-                problem.linear.setdefault(tier, np.zeros(problem.limit.shape))[:, among[0]] += 2 * own
-                self.constants[tier] += int(own @ own)
+    def _create_squares(self) -> LoadSquares:
+        groups, view, is_legacy = self._groups, self._view, self.settings.is_legacy
+        if self.name == "load":
+            return LoadSquares.of_shares(groups, view, by_size=not is_legacy)
+        if self.name == BALANCE:
+            # A huge task that fits nowhere would make its resource seem unimportant.
+            counts = [group.count if is_legacy or _may_fit(group, view) else 0 for group in groups]
+            return LoadSquares.of_balance(groups, counts, view, is_legacy=is_legacy)
+        return LoadSquares.of_tasks(groups, view)
 
-    def _add_load_squares(self, base: Floats, loads: Sequence[Floats], weights: Floats) -> None:
-        self._problem.loads = loads
-        self._problem.node_cost = lambda nodes, load, _: (
-            (base.take(nodes, axis=1) + load) ** 2 * weights.take(nodes, axis=1)
-        ).sum(axis=0)
+    def _has_preference(self, at: int) -> bool:
+        """Return whether a group has soft affinity to tasks, or scores that differ between nodes."""
+        for resolved in self._view.binding_terms(self._groups[at]):
+            if resolved.term.is_about_tasks and not (resolved.term.hard or resolved.choices):
+                return True
+        return bool(np.count_nonzero(self.scores[at] != self.scores[at][0]))
 
-    def _add_spread(self) -> None:
-        self._add_load_squares(self._base[:1], self._problem.loads[:1], np.ones((1, len(self._nodes))))
-        self._add_service_squares(_OBJECTIVE)
+    def measure(self, counts: Counts | Ints) -> dict[str, float]:
+        """Return {goal: value} of a sum of squares, without scores and terms. `counts` has a row for each node."""
+        nodes, own = self._view.nodes, {}
+        for service, among in self.services.items():
+            tasks = nodes.tasks_of(service) + counts[:, among].sum(axis=1)
+            own[service] = float(tasks @ tasks)
+        costs = self.squares.find_costs(np.arange(len(nodes)), self.squares.loads @ counts.T)
+        return {
+            UNEVENNESS: sum(own[service] for service in self.leveled),
+            self.name: round(float(costs.sum()) + sum(own.values()), DIGITS),
+        }
 
-    def _add_pack(self) -> None:
-        tasks, self._problem.loads = self._base[0], self._problem.loads[:1]
-        self._problem.node_cost = lambda nodes, load, _: np.minimum(tasks[nodes] + load[0], 1.0)
+    def find_bounds(self, limit: Counts | Ints, placed: int) -> Mapping[str, float]:
+        """Return {goal: lower bound} of a sum of squares, for plans with at least `placed` tasks.
 
-    def _add_load(self) -> None:
-        totals = np.array([self._nodes.cpu_total, self._nodes.memory_total])
-        self._add_load_squares(
-            self._base[1:], self._problem.loads[1:], (totals > 0) * (1000 / np.maximum(totals, 1)) ** 2
-        )
+        `limit` is the maximum number of tasks, with a row for each node and a column for each group.
+        """
+        nodes, own = self._view.nodes, {}
+        most = np.minimum([group.count for group in self._groups], limit.sum(axis=0))
+        missing = int(most.sum()) - placed
+        for service, among in self.services.items():
+            count = int(most[among].sum()) - missing
+            own[service] = _level_squares(nodes.tasks_of(service), limit[:, among].sum(axis=1), count)
+        if self.name == "spread":
+            load = _level_squares(nodes.tasks, limit.sum(axis=1), placed)
+        else:
+            load = self.squares.find_bound(limit, most, placed)
+        best_scores = float(most @ np.max(self.scores, axis=1, initial=0))
+        return {
+            UNEVENNESS: sum(own[service] for service in self.leveled),
+            self.name: round(load + sum(own.values()) - best_scores, DIGITS),
+        }
 
-    def _add_balance(self) -> None:
-        """Add `spread`, but count tasks by their sizes. With equal tasks on equal nodes, it is the same."""
-        problem, memory = self._problem, MemoryLoad(self._view, measures=False)
-        counts = np.array([group.count for group in problem.groups])
-        base, sizes = np.array([self._base[1], memory.used]), np.array([self._nodes.cpu_total, memory.size])
-        loads = np.array([problem.loads[1], [memory.of_task(group) for group in problem.groups]])
-        mean_task = (base.sum(axis=1) + (loads * counts).sum(axis=1)) / (self._base[0].sum() + counts.sum())
-        rows = mean_task > 0
-        # The least sum of load^2 / size has equal shares.
-        weights = (sizes > 0) * sizes.mean(axis=1, keepdims=True) / np.maximum(sizes, 1.0)
-        self._add_load_squares(base[rows], list(loads[rows]), weights[rows] / mean_task[rows, None] ** 2 / rows.sum())
-        self._add_service_squares(_OBJECTIVE)
 
-    def _add_cost(self) -> None:
-        view, problem, base = self._view, self._problem, self._base
-        now = view.node_contents()
-        # The rows begin with those of the groups. Further groups of a service are added to the row of its first one.
-        own = {problem.groups[among[0]].service_name: among[0] for among in self._members.values()}
-        others = [name for name in now.rows if name not in own]
-        rows = own | {name: at for at, name in enumerate(others, len(problem.groups))}
-        held = np.zeros((len(self._nodes), len(problem.groups) + len(others) + 1), np.int32)
-        held[:, list(rows.values())] = now.tasks_of(list(rows)).T
-        further = [(among[0], at) for among in self._members.values() for at in among[1:]]
-        totals = held.sum(axis=0)
-        for among in self._members.values():
-            totals[among[0]] += sum(problem.groups[at].count for at in among)
-        size = max(1, MOST_COUNTS // held.shape[1])
+def _may_fit(group: Group, view: ClusterView) -> bool:
+    """Return whether a node has room for a task, at least once its partners are there. `capacity` is cached."""
+    return bool(np.count_nonzero(view.capacity(group)) or np.count_nonzero(view.node_capacity(group)))
 
-        def node_cost(nodes: Ints, load: Floats, count_tasks: Callable[[slice], Counts]) -> Floats:
-            costs = []
-            for part in (slice(first, first + size) for first in range(0, len(nodes), size)):
-                counts, (tasks, cpu, memory) = held[nodes[part]], base[:, nodes[part]] + load[:, part]
-                counts[:, : len(problem.groups)] += count_tasks(part)
-                for first, at in further:
-                    counts[:, first] += counts[:, at]
-                contents = NodeContents(
-                    node=nodes[part],
-                    tasks=tasks,
-                    cpu=cpu,
-                    memory=memory,
-                    rows=rows,
-                    counts=counts.T,
-                    totals=totals,
-                    full_names=now.full_names,
-                )
-                costs.append(view.node_costs(contents))
-            return np.concatenate(costs)
 
-        problem.node_cost = node_cost
-        if problem.home is None:
-            self._add_service_squares(problem.TIES)
+def _level_squares(held: Counts, room: Ints, count: int) -> float:
+    """Return the least sum of squares after adding `count` tasks."""
+    if not np.count_nonzero(held) and count <= np.count_nonzero(room):  # A new service, as most are.
+        return float(max(count, 0))
+    tasks = held + level(held, room, count, held)
+    return float(tasks @ tasks)

@@ -18,7 +18,7 @@ from swarmlab.plugin import (
 
 from ..rebalance.strategy import Rebalance
 from .move_problem import MoveProblem, find_running_groups
-from .objectives import BALANCE, COST
+from .objectives import COST
 from .proofs import NO_GAIN, not_searched
 from .search_phases import MOST_PAIRS, PausedSearch, count_steps
 from .strategy import Optimal
@@ -41,8 +41,8 @@ class OptimalMoves(Optimal):
     """Places tasks like `optimal`, and moves running tasks when the gain outweighs the cost of the moves.
 
     Placing and moving have the same goals. The objective is the cost from plugins with `swarmlab_cost`. Without one, it
-    is `spread` of `optimal`, but tasks count by their sizes. Scores and weighted terms are added to it, and `price` for
-    each move. Triggers, service labels and conditions for moves are those of `rebalance`.
+    is `balance` of `optimal`. Scores and weighted terms are added to it, and `price` for each move. Triggers, service
+    labels and conditions for moves are those of `rebalance`.
 
     Args:
         effort: Budget of a batch or a plan, as for `optimal`.
@@ -50,17 +50,25 @@ class OptimalMoves(Optimal):
         seed: Seed of the search.
         wait: Maximum time in seconds that new tasks, and moves, of a live cluster wait for the search; 0: do not wait.
         price: Cost of a move. Evening out a service gains at least 2.
+        legacy: Decide as releases up to 0.8 did. A replay of their recordings sets it.
     """
 
     name = "optimal-moves"
 
     def __init__(
-        self, effort: float = 0.1, cells: int = 2000, seed: int = 0, wait: float = 1.0, price: float = 1.0
+        self,
+        effort: float = 0.1,
+        cells: int = 2000,
+        seed: int = 0,
+        wait: float = 1.0,
+        price: float = 1.0,
+        legacy: bool = False,
     ) -> None:
         if not 0 < price < math.inf:
             raise PluginError(self.name, "", f"price is {price:g}, wanted more than 0")
-        super().__init__(effort=effort, cells=cells, seed=seed, wait=wait)
-        self._price, self._objective, self._levels_first = price, BALANCE, price < LEVELLING_GAIN
+        super().__init__(effort=effort, cells=cells, seed=seed, wait=wait, legacy=legacy)
+        self._price = price
+        self._objective = self._objective._replace(levels_first=price < LEVELLING_GAIN)
         self._levelling = Rebalance(overall=0.0)
         #: {whether it is cautious: the latest search of a live cluster}
         self._live: dict[bool, _LiveSearch] = {}
@@ -77,12 +85,10 @@ class OptimalMoves(Optimal):
         if repairs.moves or trigger.kind == "repair" or not (groups := find_running_groups(view)):
             return repairs
         objective = self._choose_objective(view)
-        levelling = repairs if objective == COST else self._levelling.rebalance(view, trigger)
+        levelling = repairs if objective.name == COST else self._levelling.rebalance(view, trigger)
         why = f"there are more than {MOST_PAIRS} pairs of a service and a node"
         for is_cautious in (False, True) if len(groups) * len(view.nodes) <= MOST_PAIRS else ():
-            problem = MoveProblem(
-                groups, view, trigger, objective, self._price, levels_first=self._levels_first, is_cautious=is_cautious
-            )
+            problem = MoveProblem(groups, view, trigger, objective, self._price, is_cautious=is_cautious)
             # Even with little effort a descent must end, or the next plan would go on with it.
             tasks = sum(group.count for group in groups)
             steps = count_steps(self._effort, tasks) + 100 + 5 * tasks
@@ -97,7 +103,7 @@ class OptimalMoves(Optimal):
             )
             if not moves.moves or problem.fits(counts, moves):
                 # Which task would lower a user's cost is unknown, so a requested plan names all that must stay.
-                unmoved = problem.list_unmoved(trigger) if objective == COST and trigger.kind == "manual" else ()
+                unmoved = problem.list_unmoved(trigger) if objective.name == COST and trigger.kind == "manual" else ()
                 kept = {each.service: each for each in (*unmoved, *levelling.kept)}
                 return replace(moves, kept=tuple(kept.values()), again=again)
             why = "better moves would break a rule that the search has no model of"

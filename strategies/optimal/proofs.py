@@ -1,5 +1,6 @@
 """Proofs of plans, and the lower bounds that need no search. The solver and the search use the same ones."""
 
+import math
 from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 
@@ -20,14 +21,17 @@ def to_proof(
     bounds: Sequence[float | None],
     why: str,
     scale: int = 1,
+    rounding: float = 0.0,
 ) -> Proof:
     """Return the proof of the deciding goal: the first that was improved or misses its bound, else the last one.
 
-    The values of the last goal are divided by `scale`.
+    The values of the last goal are divided by `scale`. It counts as proven up to `rounding` above its bound.
     """
-    # A plan below a bound has used what the model lacks, so that bound is none.
-    known = [None if bound is None or bound > value else bound for bound, value in zip_longest(bounds, after)]
-    proven = known == list(after)
+    known = [check_bound(bound, value) for bound, value in zip_longest(bounds, after)]
+    distance = math.inf if known[-1] is None else after[-1] - known[-1]
+    proven = known[:-1] == list(after[:-1]) and distance <= rounding
+    if proven:
+        why = f"rounding may hide a gain of {_round_up(distance):g} in {names[-1]}" if distance else ""
     last = len(after) - 1
     at = next((at for at in range(last) if after[at] != before[at] or known[at] not in (None, after[at])), last)
     scale, bound = scale if at == last else 1, known[at]
@@ -37,8 +41,24 @@ def to_proof(
         start=before[at] / scale,
         bound=None if bound is None else bound / scale,
         outcome="optimal" if proven else "better" if list(after) < list(before) else "greedy",
-        why="" if proven else why,
+        why=why,
     )
+
+
+def check_bound(bound: float | None, value: float) -> float | None:
+    """Return the bound of a plan's value, or that value if they differ only by floating-point error."""
+    if bound is None:
+        return None
+    if math.isclose(bound, value, rel_tol=1e-13, abs_tol=1e-8):
+        return value
+    # A plan below a bound has used what the model lacks, so that bound is none.
+    return bound if bound < value else None
+
+
+def _round_up(value: float) -> float:
+    """Return a positive value with one significant digit."""
+    unit = 10.0 ** math.floor(math.log10(value))
+    return math.ceil(value / unit) * unit
 
 
 def not_searched(why: str) -> Proof:

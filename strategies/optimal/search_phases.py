@@ -13,11 +13,22 @@ from .proofs import count_needed
 MOST_PAIRS = 25_000_000
 #: Nodes in a row that cannot be emptied before the search stops trying. With rules, more are tried.
 FAILURES = 3
+#: Batches up to this size are annealed so often, for so many steps each.
+FEW_TASKS, RESTARTS, ANNEALING = 100, 3, 100
 
 
 def count_steps(effort: float, tasks: int) -> float:
     """Return the budget of a search. It grows fast up to 60 tasks, and then slowly."""
     return effort * (min(30 * tasks * tasks + 300 * tasks, 120_000) + 20 * tasks)
+
+
+def count_balance_steps(effort: float, tasks: int, groups: int) -> float:
+    """Return the budget of a search that only has to even out the load of a greedy plan.
+
+    With thousands of tasks, that plan is close to the bound, and the first steps make most of the swaps that gain.
+    The budget is then a fraction of the greedy plan's time, which grows with the groups.
+    """
+    return effort * (min(groups, 500) + (40_000 / tasks) ** 2)
 
 
 class PausedSearch:
@@ -63,6 +74,16 @@ def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, boo
         search.return_to_best()
     yield from search.descend(starts_first=state.problem.home is not None)
     return False
+
+
+def leave_local_minimum(search: LocalSearch) -> Iterator[None]:
+    """Shake up the best placement and descend again. With few tasks, an even load often needs several swaps at once."""
+    if search.state.wanted.sum() > FEW_TASKS:
+        return
+    for _ in range(RESTARTS):
+        search.return_to_best()
+        yield from search.anneal(min(search.steps / 2, ANNEALING))
+        yield from search.descend()
 
 
 def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:

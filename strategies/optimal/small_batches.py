@@ -4,14 +4,22 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, Placement, Plan, Proof, level, recent_failures
+from swarmlab.plugin import ClusterView, Group, Placement, Plan, level, recent_failures
+
+from .batch_problem import to_counts
+from .greedy import find_last_rise
+from .objectives import BatchObjective, LoadSquares, ObjectiveSettings
+from .proofs import to_proof
 
 
 def solve_without_search(
-    start: Plan, groups: Sequence[Group], view: ClusterView, objective: str, by: str
+    start: Plan, groups: Sequence[Group], view: ClusterView, settings: ObjectiveSettings, by: str
 ) -> Plan | None:
-    """Return the proven plan of such a batch with the objective `spread`; None for other batches."""
-    if objective != "spread" or any(view.binding_terms(group) or view.domain_limits(group) for group in groups):
+    """Return the proven plan of such a batch with the objective `balance` or `spread`; None for other batches."""
+    is_balance = settings.levels_first and settings.is_fractional
+    if not (is_balance or settings.name == "spread"):
+        return None
+    if any(view.binding_terms(group) or view.domain_limits(group) for group in groups):
         return None
     group, *others = [group for group in groups if view.capacity(group).any()] or groups[:1]
     if (
@@ -21,18 +29,23 @@ def solve_without_search(
         or any(part.plugin != by for part in view.score_parts(group))
     ):
         return None
-    nodes, given = view.nodes, np.zeros(len(view.nodes), np.int64)
-    for placement in start.placements:
-        if placement.group != group.id:
-            return None
-        given[placement.nodes] += placement.counts
-    # With x more tasks, a node adds 2 x height + rise x^2 to the objective. So the lowest node is best for each task.
-    height, rise = (nodes.tasks + nodes.tasks_of(group.service), 2) if group.service else (nodes.tasks, 1)
-    best = level(height // rise, view.capacity(group), group.count, height % rise)
-    if best.sum() != given.sum():
+    nodes, own = view.nodes, view.nodes.tasks_of(group.service)
+    capacity = view.capacity(group)
+    if not is_balance:
+        # With x more tasks, a node adds 2 x height + rise x^2 to the objective. So the lowest node is always best.
+        height, rise = (nodes.tasks + own, 2) if group.service else (nodes.tasks, 1)
+        counts = level(height // rise, capacity, group.count, height % rise)
+    elif group.service or group.count == 1:
+        squares = LoadSquares.of_balance([group], [group.count], view)
+        counts = level(own, capacity, group.count, find_last_rise(squares, group, own, capacity))
+    else:
         return None
-    held = (nodes.tasks, *map(nodes.tasks_of, dict.fromkeys(each.service for each in groups if each.service)))
-    base = sum(int(each.astype(np.int64) @ each) for each in held)
-    before, after = (float(base + each @ (2 * height + rise * each)) for each in (given, best))
-    placements = (Placement.of(group.id, best),) if after < before else start.placements
-    return Plan(placements, Proof(goal=objective, value=after, start=before, bound=after))
+    best = Plan((Placement.of(group.id, counts),))
+    given, found = to_counts(start, groups, view), to_counts(best, groups, view)
+    if (given.sum(axis=0) != found.sum(axis=0)).any():
+        return None
+    objective = BatchObjective(settings, groups, view, [np.zeros(len(nodes))] * len(groups))
+    goals = objective.measure(given)
+    before = [*goals.values()]
+    after = min(before, [*objective.measure(found).values()])
+    return Plan((best if after < before else start).placements, to_proof([*goals], before, after, after, ""))

@@ -10,7 +10,8 @@ import numpy as np
 from swarmlab.plugin import ClusterView, NodeId, Placement, Plan, Proof
 
 from .batch_problem import BatchProblem
-from .proofs import CHANGED, RAN_OUT, to_proof
+from .proofs import CHANGED, RAN_OUT, check_bound, to_proof
+from .rounding import round_down
 from .solver_process import Solver
 
 
@@ -33,7 +34,15 @@ class SolverQuery:
         self._start = start
         self._view = view
         self._before = problem.values(request["start"])
-        self.request, self.cells = request, problem.cells
+        #: The bounds that need no search.
+        self._least: list[float | None] = [goal["least"] for goal in request["goals"]]
+        self.cells, self.is_fractional = problem.cells, problem.is_fractional
+        #: The solver's value of the last goal is `_factor` times that of the problem.
+        self.request, self._factor = round_down(request) if problem.is_fractional else (request, 1)
+
+    def has_only_objective_left(self, plan: Plan) -> bool:
+        """Return whether a plan reaches the bounds of all earlier goals."""
+        return self.measure(plan)[:-1] == self._least[:-1]
 
     def request_from(self, plan: Plan) -> Mapping[str, Any]:
         """Return the request with a better initial plan, if the model has that plan: each group once, in its order."""
@@ -51,7 +60,7 @@ class SolverQuery:
         nodes = tuple(self._view.nodes.ids[place] for place in self._problem.places.tolist())
         return PendingSolve(groups, self.request, nodes, solver.begin(self.request))
 
-    def measure(self, plan: Plan) -> list[int]:
+    def measure(self, plan: Plan) -> list[float]:
         """Return the value of each goal for a plan."""
         return self._problem.values(self._problem.counts_of(plan))
 
@@ -59,17 +68,19 @@ class SolverQuery:
         self,
         plans: Sequence[Plan],
         why: str,
-        bounds: Sequence[int | None] = (),
-        solved: tuple[Plan, list[int]] | None = None,
+        bounds: Sequence[float | None] = (),
+        solved: tuple[Plan, list[float]] | None = None,
+        rounding: float = 0.0,
     ) -> Plan:
-        """Return the best of the initial plan, the `solved` one with its values, and `plans`."""
+        """Return the best of the initial plan, the `solved` one with its values, and `plans`. See `to_proof`."""
         best, values = solved or (self._start, self._before)
         for plan in plans:
             if plan.placements is not self._start.placements and (own := self.measure(plan)) < values:
                 best, values = plan, own
-        simple = [goal["least"] for goal in self.request["goals"]]
-        known = [max((each for each in pair if each is not None), default=None) for pair in zip_longest(simple, bounds)]
-        return Plan(best.placements, _proof_of(self._problem, self._before, values, known, why))
+        known = [
+            max((each for each in pair if each is not None), default=None) for pair in zip_longest(self._least, bounds)
+        ]
+        return Plan(best.placements, _proof_of(self._problem, self._before, values, known, why, rounding))
 
     def plan_from_answer(self, answer: Mapping[str, Any], others: Sequence[Plan] = ()) -> Plan:
         """Return the best of the initial plan, that of the answer, and other ones that fit."""
@@ -77,13 +88,18 @@ class SolverQuery:
         if counts is None:
             return self.choose_plan(others, "it breaks a rule of the model")
         bounds, after = [goal["bound"] for goal in answer["goals"]], self._problem.values(counts)
+        rounding = 0.0
+        if self.is_fractional and len(bounds) == len(after) and bounds[-1] is not None:
+            bounds[-1] /= self._factor
+            if answer["goals"][-1]["proven"]:
+                rounding = abs(after[-1] - bounds[-1])
         if not after < self._before:
-            return self.choose_plan(others, RAN_OUT, bounds)
+            return self.choose_plan(others, RAN_OUT, bounds, rounding=rounding)
         plan = self._problem.plan_of(counts)
         if reason := self._view.why_infeasible(plan):
             # The model does not contain the rules of plugins and volumes that change with each placement.
             return self.choose_plan(others, f"a better one would not fit: {reason}", bounds)
-        return self.choose_plan(others, RAN_OUT, bounds, (plan, after))
+        return self.choose_plan(others, RAN_OUT, bounds, (plan, after), rounding)
 
     def plan_from_late_answer(self, pending: PendingSolve, others: Sequence[Plan]) -> Plan:
         """Return the same for the answer to an earlier query. Its bounds hold only if the request has not changed."""
@@ -117,14 +133,21 @@ def build_query(problem: BatchProblem, start: Plan, view: ClusterView) -> Solver
     start_counts = problem.counts_of(start)
     before = problem.values(start_counts)
     placed = sum(placement.total for placement in start.placements)
-    goals = problem.with_bounds(placed=placed == sum(group.count for group in problem.groups))
-    if not problem.cells or all(goal["least"] == value for goal, value in zip(goals, before, strict=True)):
+    goals = problem.with_bounds(placed)
+    if not problem.cells or all(
+        check_bound(goal["least"], value) == value for goal, value in zip(goals, before, strict=True)
+    ):
         return Plan(start.placements, _proof_of(problem, before, before, before))
     return SolverQuery(problem, start, view, problem.request(goals, start_counts))
 
 
 def _proof_of(
-    problem: BatchProblem, before: Sequence[int], after: Sequence[int], bounds: Sequence[int | None], why: str = RAN_OUT
+    problem: BatchProblem,
+    before: Sequence[float],
+    after: Sequence[float],
+    bounds: Sequence[float | None],
+    why: str = RAN_OUT,
+    rounding: float = 0.0,
 ) -> Proof:
     """Return `to_proof` for the values of the solver."""
-    return to_proof([goal["name"] for goal in problem.goals], before, after, bounds, why, problem.scale)
+    return to_proof([goal["name"] for goal in problem.goals], before, after, bounds, why, problem.scale, rounding)

@@ -28,34 +28,27 @@ from swarmlab.plugin import (
     Strategy,
 )
 
-from ..binpack import BinPack
-from ..least_allocated import LeastAllocated
-from ..spread import Spread
-from .batch_problem import OBJECTIVES, BatchProblem
+from .batch_problem import BatchProblem
 from .batch_search import BatchSearch
+from .greedy import create_greedy
 from .model_gaps import CHANGING_SCORES, find_model_gaps, has_changing_scores
-from .objectives import BALANCE, COST, read_scores
+from .objectives import BALANCE, COST, OBJECTIVES, BatchObjective, ObjectiveSettings, read_scores
 from .proofs import CHANGED, NO_GAIN, describe_gaps, not_searched
-from .search_phases import MOST_PAIRS, count_steps
+from .search_phases import MOST_PAIRS, count_balance_steps, count_steps
 from .small_batches import solve_without_search
 from .solver_process import Solver
 from .solver_query import PendingSolve, SolverQuery, build_query
 
-#: Strategy that makes the initial plan for each objective.
-GREEDY: dict[str, type[Strategy]] = {"spread": Spread, "pack": BinPack, "load": LeastAllocated}
 #: Batches with more groups are not for the solver: building the problem would delay the control loop.
 GROUPS = 64
 #: Up to so many variables, the solver is faster than the search, and comes first.
 FEW_CELLS = 40
+#: With more variables for each unit of `effort`, the solver seldom proves or improves a fractional objective.
+CELLS_PER_EFFORT = 400
 #: Interval at which the state of a running search is checked.
 POLL = Duration(20 * MILLISECOND)
 #: Steps of the search in one round of a live cluster, and the pause after them.
 SLICE, PAUSE = 50, Duration(MILLISECOND)
-_FORMULAS = {
-    **OBJECTIVES,
-    BALANCE: "sum over nodes of (mean over cpu and memory of (reserved / mean task)^2 x mean node / node + sum over "
-    "services of (tasks of it)^2)",
-}
 
 
 class _PreparedBatch(NamedTuple):
@@ -93,26 +86,28 @@ class Optimal(Strategy):
     down; tasks on nodes where their kind failed five times in five minutes; unevenness over the branches of spread
     preferences, outermost first; and then the `objective`, minus the weighted scores of the score plugins:
 
+    * `balance`: each service's replicas are spread evenly, and then the load relative to the nodes' capacity;
     * `spread`: sum over nodes of tasks^2, and of (tasks of it)^2 for each service of the batch: even numbers;
     * `pack`: the number of nodes in use;
-    * `load`: sum over nodes of (used share of CPU)^2 + (used share of memory)^2, in thousandths: even load.
+    * `load`: sum over nodes, CPU and memory of reserved^2 / capacity: even load, even if replicas share a node.
 
     The costs of plugins with the hook `swarmlab_cost` take the place of the objective.
 
-    It begins with the greedy plan of `spread`, `binpack` or `least-allocated`. OR-Tools CP-SAT solves small batches, in
-    its own process. A search by moves and swaps improves all that it does not prove. Both budgets count work, not time.
+    It begins with a greedy plan. OR-Tools CP-SAT solves small batches, in its own process. A search by moves and swaps
+    improves all that it does not prove. Both budgets count work, not time.
 
     In a simulation time stands still meanwhile. In a live cluster only the tasks of the batch wait, for at most `wait`,
     and then get the best plan so far. The search takes a few steps in each round. Newer tasks are placed greedily.
 
     Args:
-        objective: "spread", "pack" or "load".
+        objective: "balance", "spread", "pack" or "load".
         effort: Work budget of a batch: deterministic seconds for the solver, and a factor for the search steps, which
             also grow with the number of tasks.
         cells: Largest problem for the solver, in pairs of a group and a feasible node.
         seed: Seed of the search.
         wait: Maximum seconds that new tasks in a live cluster stay pending before they get the best plan so far. With
             0, they are placed greedily.
+        legacy: Use `pack` and `load` as in releases up to 0.8. A replay of their recordings sets it.
     """
 
     name = "optimal"
@@ -123,20 +118,21 @@ class Optimal(Strategy):
 
     def __init__(
         self,
-        objective: str = "spread",
+        objective: str = BALANCE,
         effort: float = 0.1,
         cells: int = 2000,
         seed: int = 0,
         wait: float = 1.0,
+        legacy: bool = False,
     ) -> None:
         if objective not in OBJECTIVES:
             raise PluginError(self.name, "", f"objective is {objective!r}, wanted {', '.join(OBJECTIVES)}")
         if not wait >= 0:
             raise PluginError(self.name, "", f"wait is {wait:g}, wanted 0 or more")
-        self._objective = objective
+        self._objective = ObjectiveSettings(objective, legacy, levels_first=objective == BALANCE)
         self.aim = "pack" if objective == "pack" else "spread"
-        self._cells, self._effort, self._seed, self._levels_first = cells, effort, seed, False
-        self._greedy = GREEDY[objective]()
+        self._cells, self._effort, self._seed = cells, effort, seed
+        self._greedy = create_greedy(self._objective)
         self._wait = Duration(round(wait * SECOND))
         self._solver = Solver(self.name, effort, seed, self._wait)
         #: Last request to the solver, and the batch that waits, if any.
@@ -156,10 +152,9 @@ class Optimal(Strategy):
         return self._greedy.order(group, view)
 
     def formula(self) -> str:
-        levels = "unevenness of services, " if self._levels_first else ""
         return (
             "least first: tasks without a node, tasks where they fail, unevenness over preferences, "
-            f"{levels}{_FORMULAS[self._objective]} or the costs of plugins "
+            f"{self._objective.describe()} or the costs of plugins "
             "- sum of weight x score of the score plugins"
         )
 
@@ -266,11 +261,18 @@ class Optimal(Strategy):
         found = search.to_plan(NO_GAIN)
         if query is None or _is_proven(found):
             return _with_gaps(found, batch.gaps)
+        if answer is None and self._is_futile(query, found):
+            return _with_gaps(found, batch.gaps)
         answer = answer or self._solver.solve(query.request_from(found))
         return _join_plans(batch, found, query.plan_from_answer(answer, [found]))
 
-    def _choose_objective(self, view: ClusterView) -> str:
-        return COST if view.cost_plugins else self._objective
+    def _is_futile(self, query: SolverQuery, plan: Plan) -> bool:
+        """Return whether the solver could improve only an objective that is too hard for it at this size."""
+        is_hard = query.is_fractional and query.cells > CELLS_PER_EFFORT * self._effort
+        return is_hard and query.has_only_objective_left(plan)
+
+    def _choose_objective(self, view: ClusterView) -> ObjectiveSettings:
+        return ObjectiveSettings(COST) if view.cost_plugins else self._objective
 
     def _prepare(self, start: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> _PreparedBatch | Plan:
         """Return the batch, or its plan if that needs no search."""
@@ -280,42 +282,41 @@ class Optimal(Strategy):
             return Plan(
                 start.placements, not_searched(f"the batch has more than {MOST_PAIRS} pairs of a group and a node")
             )
-        objective, gaps = self._choose_objective(view), tuple(find_model_gaps(start, groups, view))
-        if known := solve_without_search(start, groups, view, objective, by):
+        settings, gaps = self._choose_objective(view), tuple(find_model_gaps(start, groups, view))
+        if known := solve_without_search(start, groups, view, settings, by):
             return _with_gaps(known, gaps)
-        if view.is_estimate and sum(each.total for each in start.placements) == sum(group.count for group in groups):
+        tasks = sum(group.count for group in groups)
+        is_complete = sum(each.total for each in start.placements) == tasks
+        if view.is_estimate and is_complete:
             return start
         scores = [read_scores(group, view, by) for group in groups]
+        objective = BatchObjective(settings, groups, view, scores)
         changes = has_changing_scores(scores, start, groups, view, by)
         # The greedy plan follows such scores better than a model that reads them once.
-        holds = view.is_estimate or (changes and objective not in ("pack", COST))
+        holds = view.is_estimate or (changes and objective.name not in ("pack", COST))
         if changes:
             gaps += (CHANGING_SCORES,)
-        is_whole, query = objective in OBJECTIVES and not holds, None
-        rooms = [(group.count, view.node_capacity(group)) for group in groups]
+        is_whole, query = settings.is_for_solver and not holds, None
+        find_room = view.capacity if view.are_independent(groups) else view.node_capacity  # The first is cached.
+        rooms = [(group.count, find_room(group)) for group in groups]
         fewest_cells = sum(min(count, int((room > 0).sum())) for count, room in rooms)
         most_cells = min(self._cells, FEW_CELLS) if view.is_estimate else self._cells
         if len(groups) <= GROUPS and fewest_cells <= most_cells:
-            problem = BatchProblem(groups, view, objective if is_whole else "", scores)
+            problem = BatchProblem(groups, view, objective, is_whole=is_whole)
             query = build_query(problem, start, view) if problem.cells <= most_cells else None
         if isinstance(query, Plan) and is_whole:
             return _with_gaps(query, gaps)
+        if isinstance(query, Plan) or (query and self._is_futile(query, start)):
+            query = None
         steps = count_steps(self._effort, sum(min(count, int(room.sum())) for count, room in rooms))
+        if is_complete and by == self.name and objective.is_only_balance:
+            steps = min(steps, count_balance_steps(self._effort, tasks, len(groups)))
         if view.is_estimate:  # An estimate makes some twenty plans.
             steps = min(steps / 3, count_steps(self._effort, 60))
         create = partial(
-            BatchSearch,
-            start,
-            groups,
-            view,
-            objective,
-            scores,
-            steps=steps,
-            seed=self._seed,
-            levels_first=self._levels_first,
-            holds_objective=holds,
+            BatchSearch, start, groups, view, objective, steps=steps, seed=self._seed, holds_objective=holds
         )
-        return _PreparedBatch(None if isinstance(query, Plan) else query, create, is_whole, gaps)
+        return _PreparedBatch(query, create, is_whole, gaps)
 
 
 def _is_proven(plan: Plan) -> bool:

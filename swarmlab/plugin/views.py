@@ -368,6 +368,10 @@ class ClusterView(RenamedMembers, ABC):
         """Return `capacity_without_affinity` for a strategy that also enforces `domain_limits`. Provisional."""
         return self.capacity_without_affinity(group)
 
+    def are_independent(self, groups: Sequence[Group]) -> bool:  # noqa: ARG002
+        """Return `True` only if no plugin scores the groups, and they compete only for CPU and memory. Provisional."""
+        return False
+
     def domain_limits(self, group: Group) -> tuple[tuple[Ints, Ints], ...]:  # noqa: ARG002
         """Return `Limit.places` and `Limit.room`, at least 0, of each limit of a plugin. Provisional."""
         return ()

@@ -21,8 +21,15 @@ from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 QUEUE_FORMAT, FORMAT = 2, 3
 
 
-#: {strategy: parameters whose defaults were others before recordings had `PluginHostConfig.defaults`}
-_FORMER_DEFAULTS = {"fgd": {"steps": 0}}
+_UP_TO_0_8: dict[str, dict[str, Any]] = {
+    "optimal": {"objective": "spread", "legacy": True},
+    "lasting": {"legacy": True},
+    "lasting-moves": {"legacy": True},
+    "optimal-moves": {"legacy": True},
+}
+#: {`PluginHostConfig.defaults`: {strategy: parameters with which it decides as it did then}}
+_FORMER_DEFAULTS = {0: {"fgd": {"steps": 0}, **_UP_TO_0_8}, 1: _UP_TO_0_8}
+CURRENT_DEFAULTS = 2
 
 
 class PluginHostConfig(api.Value, frozen=True, kw_only=True):
@@ -39,7 +46,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
     mover: str = ""
     #: {strategy or plugin: its source, and the version of the API that it uses}
     origins: Mapping[str, str] = field(default_factory=dict)
-    #: Which defaults the shipped strategies had: 0: the former ones; 1: those of today.
+    #: Which defaults the shipped strategies had: `CURRENT_DEFAULTS`, or a key of `_FORMER_DEFAULTS`.
     defaults: int = 0
     #: Whether the cluster collects samples of its workers.
     collects_usage: bool = False
@@ -60,7 +67,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
             preemption_budget=host.preemption_budget,
             options=dict(host.hooks.options),
             mover=sources.rebalance_strategy,
-            defaults=1,
+            defaults=CURRENT_DEFAULTS,
             collects_usage=host.usage_history is not None,
             origins={info.name: f"{info.origin}, API {info.api}" for info in host.list_plugins() if info.name in used},
         )
@@ -74,8 +81,8 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
         """
         given = {**self.parameters, **self.options}
         catalog = load_installed()
-        if not self.defaults:
-            catalog = replace_defaults(catalog, _FORMER_DEFAULTS)
+        if self.defaults in _FORMER_DEFAULTS:
+            catalog = replace_defaults(catalog, _FORMER_DEFAULTS[self.defaults])
         host = Host.load(
             self.strategy,
             self.plugins,

@@ -14,6 +14,7 @@ from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, Strat
 from swarmlab.framework.component import Record
 from swarmlab.framework.metrics.quality import imbalance
 from swarmlab.plugin import NOT_SEARCHED, Host, Placement, Plan, PluginError, Strategy, parse_choice
+from swarmlab.plugin.hosting.plan_evaluator import choose_objective
 from swarmlab.scheduling.facts.task_states import reservations
 
 REGRET_EVERY = api.Duration(30 * api.SECOND)
@@ -64,7 +65,7 @@ class ShadowComparison:
             found[text] = live.clone(choice.name, choice.parameters)
         if self._regret_every and self._reference_strategy is None:
             try:
-                aim = "pack" if live.strategy.aim == "pack" else "spread"
+                aim = choose_objective(live.strategy)
                 self._reference_strategy = Host.load(REFERENCE_STRATEGY, parameters={"objective": aim}).strategy
             except PluginError as error:
                 self._regret_every = api.Duration(0)

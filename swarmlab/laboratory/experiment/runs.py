@@ -104,7 +104,7 @@ class Run(api.Value, frozen=True, kw_only=True):
     #: When tasks begin on the nodes that the input names. "input": always; "events": if anything arrives or fails;
     #: "empty": never. By default also if tasks can move, or if `spread` alone stands for the cluster as it is.
     start: Literal["", "input", "events", "empty"] = ""
-    #: Objective for the comparison of plans with optimal ones: "spread", "pack" or "load"; empty: no comparison.
+    #: Objective of `optimal` for the comparison of plans with the best ones; empty: no comparison.
     regret: str = ""
     limits: CandidateLimits = OWN_FILES
     #: Metrics that are needed; empty: all. Costly ones are left out if they are not named.

@@ -95,11 +95,18 @@ class PlanEvaluator:
 NO_EVALUATION = PlanEvaluator()
 
 
+def choose_objective(placing: Strategy) -> str:
+    """Return the objective of `optimal` by which the plans of a strategy are evaluated by default."""
+    if placing.name in ("optimal", "optimal-moves"):
+        return str((placing._created_with or {}).get("objective", "balance"))
+    return "pack" if placing.aim == "pack" else "spread"
+
+
 def load_evaluator(
     name: str, parameters: Mapping[str, Any], sample: float, placing: Strategy, catalog: Catalog
 ) -> PlanEvaluator:
-    """Return an evaluator with the named strategy. Its `objective` is by default the aim of `placing`."""
+    """Return an evaluator with the named strategy. Its `objective` is by default that for `placing`."""
     cls, given = load_strategy_class(name, catalog)[0], dict(parameters)
     if "objective" in constructor_parameters(cls, name):
-        given.setdefault("objective", "pack" if placing.aim == "pack" else "spread")
+        given.setdefault("objective", choose_objective(placing))
     return PlanEvaluator(create_strategy(cls, given, name), str(given.get("objective", "")), sample)

@@ -265,6 +265,17 @@ class PlacementRules(StoreReads):
     def capacity_without_affinity(self, group: Group) -> Ints:
         return self.capacity(group) if self.limits(group) else self.node_capacity(group)
 
+    def are_independent(self, groups: Sequence[Group]) -> bool:
+        root = self._root
+        if root.host.hooks.filters or root.has_limits or root.host.hooks.scorers or root.base.pod_services:
+            return False
+        for group in groups:
+            has_other_resources = group.host_ports or group.reservation.generic or group.reservation.devices
+            if has_other_resources or group.job or self.binding_terms(group):
+                return False
+        services = [group.service for group in groups if group.service]
+        return len(set(services)) == len(services)
+
     def domain_limits(self, group: Group) -> tuple[tuple[Ints, Ints], ...]:
         return tuple((limit.places.astype(np.int64), np.maximum(limit.room, 0)) for limit in self.limits(group))
 

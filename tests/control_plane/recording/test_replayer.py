@@ -213,6 +213,32 @@ def test_recordings_keep_the_default_parameters_of_their_time(defaults: int, ste
         assert listed.parameters["steps"] == steps
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("needs_solver")
+@pytest.mark.parametrize(
+    ("strategy", "given", "former"),
+    [
+        ("optimal", {}, {"objective": "spread"}),
+        ("optimal", {"objective": "load"}, {"legacy": True}),
+        ("optimal", {"objective": "pack"}, {"legacy": True}),
+        ("lasting", {}, {"legacy": True}),
+        ("lasting-moves", {}, {"legacy": True}),
+    ],
+)
+def test_recordings_of_release_0_8_replay_with_its_decisions(tmp_path: Path, strategy, given, former) -> None:
+    (file := tmp_path / "unequal.yml").write_text(
+        "description: unequal nodes\nuntil: 20s\n"
+        "nodes: [{name: a, count: 2, cpus: 4, memory: 16GiB}, {name: b, count: 1, cpus: 16, memory: 64GiB}]\n"
+        "services: {web: {replicas: 1, cpus: 0.5, memory: 2GiB}, db: {replicas: 7, cpus: 0.5, memory: 2GiB}}\n"
+    )
+    recorder = ScenarioRecorder(Host.load(strategy, parameters=given | former, strict=True))
+    play_scenario(load_scenario(file), recorder.host, "unequal", seed=3, follow=recorder.follow)
+    start, *rest = recorder.frames
+    today = replace(start.cast, parameters=given)
+    assert replay([replace(start, cast=today), *rest]).differences
+    assert not replay([replace(start, cast=replace(today, defaults=1)), *rest]).differences
+
+
 @pytest.mark.usefixtures("needs_solver")
 def test_a_shadow_that_fails_has_no_figures(tmp_path: Path) -> None:
     """Another strategy decides in its place; its figures would be taken for those of the failed one."""

@@ -17,6 +17,7 @@ from swarmlab.studies.reproduce.machine_bound import require_solver
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]
+ROUNDING = "rounding may hide a gain of 2e-05 in balance"
 
 
 def four_nodes(host: Host, **more: Any) -> SchedulerHarness:
@@ -58,14 +59,14 @@ def test_the_whole_batch_is_placed_where_greedy_leaves_tasks_waiting(optimal: Ho
         "gap": 0.0,
         "start": 2.0,
         "outcome": "optimal",
-        "why": "",
+        "why": ROUNDING,
     }
 
 
 def test_explain_shows_how_good_the_plan_was(optimal: Host) -> None:
     harness = four_nodes(optimal)
     summary = harness.scheduler.explain(harness.task("a.01").id, harness.view, harness.now).summary
-    assert summary.endswith("; the best plan: unplaced 0, greedy 2, bound 0, gap 0.0%")
+    assert summary.endswith(f"; the best plan: unplaced 0, greedy 2, bound 0, gap 0.0% ({ROUNDING})")
 
 
 def test_pack_uses_the_fewest_nodes() -> None:
@@ -163,7 +164,7 @@ def test_a_greedy_plan_that_reaches_the_bound_needs_no_solver(monkeypatch: pytes
 def test_out_of_budget_is_the_greedy_answer_marked_so() -> None:
     services = [a_service(f"s{at}", 9, cpus=1 + at % 3, memory=(90 + 37 * at) * MIB) for at in range(5)]
     nodes = [a_node(f"n{at}", cpus=5 + at % 7, memory=(900 + 61 * at) * MIB) for at in range(12)]
-    host = Host.load("optimal", parameters={"objective": "load", "effort": 1e-6}, strict=True)
+    host = Host.load("optimal", parameters={"objective": "spread", "effort": 1e-6}, strict=True)
     harness = SchedulerHarness(nodes, services, host=host, lead=False)
     for service in services:
         harness.create(*tasks_of(service, 9))
@@ -175,7 +176,7 @@ def test_out_of_budget_is_the_greedy_answer_marked_so() -> None:
 @pytest.mark.parametrize(
     ("parameters", "message"),
     [
-        ({"objective": "best"}, "objective is 'best', wanted spread, pack, load"),
+        ({"objective": "best"}, "objective is 'best', wanted balance, spread, pack, load"),
         ({"effort": 0}, "effort is 0, wanted more than 0"),
         ({"seed": -1}, "seed is -1, wanted 0 to 2147483647"),
     ],
@@ -284,7 +285,7 @@ def test_the_regret_of_another_strategy(optimal: Host, tmp_path: Path) -> None:
     groups: list[Group] = [view.group_of("a", 4), view.group_of("b", 3)]
     plan, _ = spread.place(groups, view)
     proof = optimal.strategy.evaluate(plan, groups, view, "spread")
-    assert proof == Proof(goal="unplaced", value=0.0, start=2.0, bound=0.0)
+    assert proof == Proof(goal="unplaced", value=0.0, start=2.0, bound=0.0, why=ROUNDING)
     assert (proof.regret, proof.gap) == (2.0, 0.0)
     assert spread.strategy.evaluate(plan, groups, view, "spread") is None
 

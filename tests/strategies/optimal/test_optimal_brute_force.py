@@ -29,7 +29,9 @@ Row = tuple[int, ...]
 @cache
 def optimal_host(objective: str, effort: float = ENOUGH) -> Host:
     """Return a shared host. It starts the solver, so it is not created on import: each process imports all tests."""
-    return Host.load("optimal", parameters={"objective": objective, "effort": effort}, strict=True)
+    # test_balance_proofs.py checks the fractional objectives. The `load` of old recordings has integers.
+    parameters = {"objective": objective, "effort": effort, "legacy": objective == "load"}
+    return Host.load("optimal", parameters=parameters, strict=True)
 
 
 def a_case(

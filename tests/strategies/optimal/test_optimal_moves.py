@@ -83,7 +83,8 @@ class Case:
         if (used := np.array(self.needs) @ tasks).any():
             loads.append(((used * tasks.sum() / used.sum()) ** 2 * cpus.mean() / cpus).sum())
         own = (tasks**2).sum()
-        return own * (price < 2), round(own + sum(loads) / len(loads) + price * (tasks - self.rows).clip(0).sum(), 6)
+        load = np.average(loads, weights=(1, 15)[: len(loads)])
+        return own * (price < 2), round(own + load + price * (tasks - self.rows).clip(0).sum(), 6)
 
     def best(self, price: float) -> tuple[float, float]:
         """Return the best value of all placements that fit."""

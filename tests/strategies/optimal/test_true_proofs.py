@@ -97,10 +97,10 @@ def test_no_placement_beats_a_proof(method, seed, monkeypatch):
 
 @pytest.mark.parametrize("joins", [False, True])
 def test_a_node_that_joins_during_the_search_prevents_a_proof(joins):
-    """The tasks need three of the small nodes, or only the large one."""
+    """The tasks need three of the small nodes, or only the large one, which the greedy plan of `legacy` misses."""
     services = [a_service(f"s{at}", 1, cpus=3) for at in range(3)]
     tasks = [task for each in services for task in tasks_of(each, 1)]
-    host = Host.load("optimal", parameters={"objective": "pack", "cells": 0}, strict=True)
+    host = Host.load("optimal", parameters={"objective": "pack", "cells": 0, "legacy": True}, strict=True)
     harness = SchedulerHarness([a_node(f"n{at}", cpus=5) for at in range(3)], services, tasks, host=host, hurried=True)
     assert len(harness.pending()) == 3
     if joins:

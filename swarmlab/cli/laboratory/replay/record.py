@@ -81,13 +81,15 @@ def _kept(path: Path, options: argparse.Namespace) -> int:
     """Record from the state directory of a stopped cluster."""
     from swarmlab.control_plane.recording import PluginHostConfig
     from swarmlab.control_plane.recording.frame_writer import encode_history
-    from swarmlab.control_plane.recording.frames import decode_frames
+    from swarmlab.control_plane.recording.frames import CURRENT_DEFAULTS, decode_frames
     from swarmlab.edges.disk.recording import RecordingFile
     from swarmlab.own_cluster.daemon.stored_logs import read_history
     from swarmlab.plugin import with_default_plugins
 
     snapshot, entries = read_history(Path(options.state_dir).absolute())
-    host_config = PluginHostConfig(strategy=options.strategy or "spread", plugins=with_default_plugins(()))
+    host_config = PluginHostConfig(
+        strategy=options.strategy or "spread", plugins=with_default_plugins(()), defaults=CURRENT_DEFAULTS
+    )
     salt = None if options.environment else secrets.token_bytes(32)
     count = _RecordingStats()
     with RecordingFile(path) as file:

@@ -379,9 +379,10 @@ def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecor
 
 def _describe_proof(proof: Proof) -> str:
     """Describe the quality of the plan."""
-    if proof.outcome == "greedy":
+    if proof.outcome == "greedy" and proof.bound is None:
         return f"the greedy plan: {proof.why}"
-    found = f"the {'best' if proof.outcome == 'optimal' else 'best known'} plan: {proof.goal} {proof.value:g}"
+    quality = {"optimal": "best", "greedy": "greedy"}.get(proof.outcome, "best known")
+    found = f"the {quality} plan: {proof.goal} {proof.value:g}"
     if proof.regret:
         found += f", greedy {proof.start:g}"
     if proof.gap is not None:

@@ -1,0 +1,132 @@
+"""The greedy strategies that make the initial plans of `optimal`."""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from swarmlab.plugin import (
+    ClusterView,
+    Counts,
+    Floats,
+    Group,
+    Ints,
+    NodeTable,
+    Placement,
+    Plan,
+    Scores,
+    SortKeys,
+    Strategy,
+    fill_nodes,
+    level,
+    level_nodes,
+    place_in_turn,
+    rank_nodes,
+    recent_failures,
+    resource_columns,
+)
+
+from ..binpack import BinPack
+from ..least_allocated import LeastAllocated
+from ..spread import Spread, sort_keys
+from .objectives import BALANCE, DIGITS, LoadSquares, ObjectiveSettings
+from .search_phases import MOST_PAIRS
+
+
+def create_greedy(objective: ObjectiveSettings) -> Strategy:
+    """Return the strategy that makes the initial plan for an objective."""
+    classes: dict[str, type[Strategy]] = {"spread": Spread, "load": LeastAllocated}
+    if objective.is_legacy:
+        classes |= {BALANCE: Spread, "pack": BinPack}
+    else:
+        classes |= {BALANCE: GreedyBalance, "pack": GreedyPack}
+    return classes[objective.name]()
+
+
+def find_last_rise(squares: LoadSquares, group: Group, own: Counts, capacity: Ints) -> Floats:
+    """Return what each node's last task of the group adds to `squares`. `own`: the service's tasks on each node."""
+    if group.count <= np.count_nonzero(capacity[own == 0]):
+        return squares.find_rise(0)
+    # Replicas fill the nodes in layers, and only the top layer leaves a choice.
+    added = level(own, capacity, group.count, own)
+    top = (own + added)[added > 0].max(initial=0)
+    return squares.find_rise(np.maximum(top - 1 - own, 0))
+
+
+class GreedyBalance(Spread):
+    """Places like `spread`, but compares the rise of the load before the number of tasks."""
+
+    def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
+        if view.cost_plugins:  # They replace the objective.
+            return super().place(groups, view)
+        return _place_largest_first(groups, view) or place_in_turn(groups, view, _place_group)
+
+    def order(self, group: Group, view: ClusterView) -> SortKeys:
+        if view.cost_plugins:
+            return sort_keys(group, view)
+        *first, other_tasks = sort_keys(group, view)
+        return *first, LoadSquares.of_balance([group], [group.count], view).find_rise(0), other_tasks
+
+    def rank(self, group: Group, view: ClusterView) -> Ints:
+        return rank_nodes(self.order(group, view))
+
+
+def _place_group(group: Group, view: ClusterView) -> Placement | None:
+    *first, other_tasks = sort_keys(group, view)
+    squares = LoadSquares.of_balance([group], [group.count], view)
+    rise = find_last_rise(squares, group, view.nodes.tasks_of(group.service), view.capacity(group))
+    return level_nodes(group, view, (*first, rise, other_tasks))
+
+
+def _place_largest_first(groups: Sequence[Group], view: ClusterView) -> Plan | None:
+    """Return a plan in which small tasks even out the large ones; None if the order of the groups may matter.
+
+    It needs no branches of the view, which take most of the time of a large batch.
+    """
+    if len(groups) < 2 or len(groups) * len(view.nodes) > MOST_PAIRS or not view.are_independent(groups):
+        return None
+    nodes, placements = view.nodes, {}
+    squares = LoadSquares.of_balance(groups, [group.count for group in groups], view)
+    sizes = (squares.loads**2 * squares.weights.sum(axis=1, keepdims=True)).sum(axis=0).round(DIGITS)
+    free, tasks = np.array([nodes.cpu_free, nodes.memory_free]), nodes.tasks.astype(np.int64)
+    for at in np.argsort(-sizes, kind="stable").tolist():
+        group = groups[at]
+        if group.preferences or np.count_nonzero(recent_failures(group, view)):
+            return None
+        needs = group.reservation.nano_cpus, group.reservation.memory_bytes
+        own, capacity = nodes.tasks_of(group.service), view.capacity(group)
+        for left, need in zip(free, needs, strict=True):
+            if need:
+                capacity = np.minimum(capacity, np.maximum(left, 0) // need)
+        if capacity.sum() < group.count:  # Older and more important groups must come first.
+            return None
+        loads = squares.loads[:, at, None]
+        rise = find_last_rise(squares._replace(loads=loads), group, own, capacity)
+        counts = level(own, capacity, group.count, (rise, tasks - own))
+        placements[at] = Placement.of(group.id, counts)
+        squares.base[:] += loads * counts
+        free -= np.multiply.outer(needs, counts)
+        tasks += counts
+    return Plan(tuple(placements[at] for at in range(len(groups))))
+
+
+class GreedyPack(BinPack):
+    """Places like `binpack` on the nodes in use, and then opens the empty node that can take the most later tasks."""
+
+    def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
+        # For `binpack`, a small empty node can be fuller than a large one in use.
+        return Scores(super().score(group, nodes, view).values * (nodes.guests > 0))
+
+    def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
+        return place_in_turn(groups, view, lambda group, view: fill_nodes(group, view, self.order(group, view)))
+
+    def order(self, group: Group, view: ClusterView) -> SortKeys:
+        # Later tasks probably need the resources in the proportions of the present ones.
+        usable = []
+        for _, total, free, need in resource_columns(group, view.nodes):
+            if demand := float((total - free).sum()) + need * group.count:
+                usable.append(free / demand)
+        size = np.min(usable, axis=0).round(DIGITS) if usable else view.nodes.memory_free
+        return *super().order(group, view), -size * (view.nodes.guests == 0)
+
+    def rank(self, group: Group, view: ClusterView) -> Ints:
+        return rank_nodes(self.order(group, view))

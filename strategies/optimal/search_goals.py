@@ -1,0 +1,139 @@
+"""The goals of `optimal` as costs of a `SearchProblem`. Placing and moving use the same ones."""
+
+from collections.abc import Callable, Mapping
+
+import numpy as np
+
+from swarmlab.plugin import (
+    FAILURES,
+    ClusterView,
+    Counts,
+    DomainRule,
+    Floats,
+    Ints,
+    NodeContents,
+    SearchProblem,
+    ServiceId,
+)
+
+from ..rebalance.leveling import spread_branches
+from .objectives import COST, UNEVENNESS, BatchObjective
+
+#: Most numbers of tasks in one call of the hook.
+MOST_COUNTS = 250_000
+_OBJECTIVE = SearchProblem.OBJECTIVE
+_LEVEL = _OBJECTIVE + 1
+
+
+class SearchGoals:
+    """Adds the goals to a problem.
+
+    Args:
+        problem: A problem without costs.
+        view: The cluster without the tasks of the problem.
+        objective: The objective for its groups.
+    """
+
+    def __init__(self, problem: SearchProblem, view: ClusterView, objective: BatchObjective) -> None:
+        self._problem, self._view, self._nodes = problem, view, view.nodes
+        self._members = problem.groups_by_service()
+        #: {tier: name of its goal}, and {tier: the part of its value that no placement changes}.
+        self.names = {_OBJECTIVE: objective.name, _LEVEL: UNEVENNESS}
+        self.constants = dict.fromkeys((problem.TIES, _OBJECTIVE, _LEVEL), 0.0)
+        #: Whether scores or weighted terms apply to each group.
+        self.is_weighted = np.array([each.any() for each in objective.scores])
+        if self.is_weighted.any():
+            problem.linear[_OBJECTIVE] = -np.array(objective.scores).T
+        for at, _, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
+            problem.rules.append(rule)
+            self.is_weighted[at] = True
+        self._add_preferences()
+        failing = np.array([self._nodes.failures_of(group) >= FAILURES for group in problem.groups]).T
+        if failing.any() and problem.home is None:  # Such nodes take no moves, and a task that runs there may stay.
+            self.names[tier := max(self.names) + 1] = "tasks on nodes where they fail"
+            problem.linear[tier] = failing.astype(np.float64)
+        if objective.name == COST:
+            self._add_cost()
+        elif objective.name == "pack":
+            self._add_pack()
+        else:
+            problem.loads = list(objective.squares.loads)
+            problem.node_cost = lambda nodes, load, _: objective.squares.find_costs(nodes, load)
+            self._add_service_squares(_OBJECTIVE, objective.services)
+        if objective.settings.levels_first:
+            self._add_service_squares(_LEVEL, objective.leveled)
+
+    def _add_preferences(self) -> None:
+        problem, alike = self._problem, dict[tuple[str, tuple[str, ...]], list[int]]()
+        for at, group in enumerate(problem.groups):
+            if group.preferences:
+                alike.setdefault((group.service, group.preferences), []).append(at)
+        top = _LEVEL + max((len(keys) for _, keys in alike), default=0)
+        for among in alike.values():
+            group = problem.groups[among[0]]
+            for depth, branches in enumerate(spread_branches(group, self._nodes)):
+                there = np.bincount(branches, self._nodes.tasks_of(group.service)).astype(np.int64)
+                problem.rules.append(DomainRule("square", branches, [], among, 0, there, top - depth))
+                self.names[top - depth] = f"spread over label {depth + 1}"
+
+    def _add_service_squares(self, tier: int, services: Mapping[ServiceId, list[int]]) -> None:
+        """Add the sum over services and nodes of (tasks of the service)^2."""
+        problem = self._problem
+        factors = problem.squares[tier] = np.zeros(len(problem.groups))
+        for service, among in services.items():
+            own = self._nodes.tasks_of(service).astype(np.int64)
+            if len(among) > 1:
+                problem.rules.append(DomainRule("square", None, [], among, 0, own, tier))
+                continue
+            factors[among] = 1.0
+            if own.any():
+                problem.linear.setdefault(tier, np.zeros(problem.limit.shape))[:, among[0]] += 2 * own
+                self.constants[tier] += int(own @ own)
+
+    def _add_pack(self) -> None:
+        tasks = self._nodes.guests
+        self._problem.loads = [np.ones(len(self._problem.groups))]
+        self._problem.node_cost = lambda nodes, load, _: np.minimum(tasks[nodes] + load[0], 1.0)
+
+    def _add_cost(self) -> None:
+        view, problem = self._view, self._problem
+        wanted = [(1, group.reservation.nano_cpus, group.reservation.memory_bytes) for group in problem.groups]
+        problem.loads = list(np.array(wanted, np.float64).T)
+        before = NodeContents.of(self._nodes, {})
+        base = np.array([before.tasks, before.cpu, before.memory], np.float64)
+        now = view.node_contents()
+        # The rows begin with those of the groups. Further groups of a service are added to the row of its first one.
+        own = {problem.groups[among[0]].service_name: among[0] for among in self._members.values()}
+        others = [name for name in now.rows if name not in own]
+        rows = own | {name: at for at, name in enumerate(others, len(problem.groups))}
+        held = np.zeros((len(self._nodes), len(problem.groups) + len(others) + 1), np.int32)
+        held[:, list(rows.values())] = now.tasks_of(list(rows)).T
+        further = [(among[0], at) for among in self._members.values() for at in among[1:]]
+        totals = held.sum(axis=0)
+        for among in self._members.values():
+            totals[among[0]] += sum(problem.groups[at].count for at in among)
+        size = max(1, MOST_COUNTS // held.shape[1])
+
+        def node_cost(nodes: Ints, load: Floats, count_tasks: Callable[[slice], Counts]) -> Floats:
+            costs = []
+            for part in (slice(first, first + size) for first in range(0, len(nodes), size)):
+                counts, (tasks, cpu, memory) = held[nodes[part]], base[:, nodes[part]] + load[:, part]
+                counts[:, : len(problem.groups)] += count_tasks(part)
+                for first, at in further:
+                    counts[:, first] += counts[:, at]
+                contents = NodeContents(
+                    node=nodes[part],
+                    tasks=tasks,
+                    cpu=cpu,
+                    memory=memory,
+                    rows=rows,
+                    counts=counts.T,
+                    totals=totals,
+                    full_names=now.full_names,
+                )
+                costs.append(view.node_costs(contents))
+            return np.concatenate(costs)
+
+        problem.node_cost = node_cost
+        if problem.home is None:
+            self._add_service_squares(problem.TIES, self._members)

@@ -1,0 +1,59 @@
+"""Plans of `optimal` on unequal nodes."""
+
+import pytest
+
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.plan_evaluator import choose_objective
+from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, tasks_of
+
+NODES = [a_node("n0", cpus=4, memory=4096 * MIB), a_node("n1", cpus=16, memory=16384 * MIB)]
+
+
+def deploy(services, **parameters):
+    tasks = [task for each in services for task in tasks_of(each, each.spec.replicated.replicas)]
+    return SchedulerHarness(NODES, services, tasks, host=Host.load("optimal", parameters=parameters, strict=True))
+
+
+@pytest.mark.parametrize("size", [{}, {"cpus": 0.5}, {"memory": 100 * MIB}])
+def test_single_replicas_follow_the_capacity(size):
+    assert deploy([a_service(f"s{at}", 1, **size) for at in range(10)]).on() == {"n0": 2, "n1": 8}
+
+
+@pytest.mark.parametrize(
+    ("parameters", "small"),
+    [({}, 8), ({"objective": "load"}, 4), ({"objective": "load", "cells": 0}, 4), ({"objective": "pack"}, 0)],
+)
+def test_only_balance_spreads_replicas_before_the_load(parameters, small):
+    assert deploy([a_service("web", 20, cpus=0.5, memory=512 * MIB)], **parameters).on()["n0"] == small
+
+
+def test_explain_shows_the_gap_of_a_plan_that_was_not_improved():
+    harness = deploy([a_service(f"s{at}", 1, cpus=0.5) for at in range(23)], cells=0)
+    summary = harness.scheduler.explain(harness.task("s0.01").id, harness.view, harness.now).summary
+    assert "the greedy plan: balance " in summary
+    assert ", gap 0." in summary
+
+
+@pytest.mark.parametrize(
+    ("plugins", "fields"),
+    [
+        ([], {}),
+        ([], {"port": 80}),
+        ([], {"generic": "disk=1"}),
+        ([], {"generic": "gpu_any=500"}),
+        (["affinity"], {"labels": {"swarmlab.affinity.apart": "service!=a"}}),
+        (["flapping"], {}),
+        (["prefer"], {}),
+        (["zone"], {}),
+    ],
+)
+def test_groups_are_independent_only_without_rules(plugins, fields):
+    host = Host.load("optimal", plugins)
+    view = SchedulerHarness(NODES, a_service("a", 1), a_service("b", 1, **fields), host=host).seen()
+    assert view.are_independent([view.group_of("a"), view.group_of("b")]) == (not plugins and not fields)
+    assert not view.are_independent([view.group_of("a")] * 2)
+
+
+def test_regret_is_measured_by_the_own_objective():
+    hosts = Host.load("optimal"), Host.load("optimal", parameters={"objective": "load"}), Host.load("binpack")
+    assert [choose_objective(host.strategy) for host in hosts] == ["balance", "load", "pack"]
