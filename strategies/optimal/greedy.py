@@ -44,7 +44,7 @@ def create_greedy(objective: ObjectiveSettings) -> Strategy:
 
 def find_last_rise(squares: LoadSquares, group: Group, own: Counts, capacity: Ints) -> Floats:
     """Return what each node's last task of the group adds to `squares`. `own`: the service's tasks on each node."""
-    if group.count <= np.count_nonzero(capacity[own == 0]):
+    if group.count == 1 or group.count <= np.count_nonzero(capacity[own == 0]):
         return squares.find_rise(0)
     # Replicas fill the nodes in layers, and only the top layer leaves a choice.
     added = level(own, capacity, group.count, own)
@@ -82,7 +82,7 @@ def _place_largest_first(groups: Sequence[Group], view: ClusterView) -> Plan | N
 
     It needs no branches of the view, which take most of the time of a large batch.
     """
-    if len(groups) < 2 or len(groups) * len(view.nodes) > MOST_PAIRS or not view.are_independent(groups):
+    if len(groups) < 2 or not 0 < len(groups) * len(view.nodes) <= MOST_PAIRS or not view.are_independent(groups):
         return None
     nodes, placements = view.nodes, {}
     squares = LoadSquares.of_balance(groups, [group.count for group in groups], view)
@@ -95,12 +95,12 @@ def _place_largest_first(groups: Sequence[Group], view: ClusterView) -> Plan | N
         needs = group.reservation.nano_cpus, group.reservation.memory_bytes
         own, capacity = nodes.tasks_of(group.service), view.capacity(group)
         for left, need in zip(free, needs, strict=True):
-            if need:
+            if need and left[left.argmin()] < need * group.count:  # The division is slow, and seldom needed.
                 capacity = np.minimum(capacity, np.maximum(left, 0) // need)
         if capacity.sum() < group.count:  # Older and more important groups must come first.
             return None
         loads = squares.loads[:, at, None]
-        rise = find_last_rise(squares._replace(loads=loads), group, own, capacity)
+        rise = find_last_rise(LoadSquares(squares.base, squares.weights, loads), group, own, capacity)
         counts = level(own, capacity, group.count, (rise, tasks - own))
         placements[at] = Placement.of(group.id, counts)
         squares.base[:] += loads * counts

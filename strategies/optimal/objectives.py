@@ -225,9 +225,13 @@ class BatchObjective:
         nodes, own = self._view.nodes, {}
         most = np.minimum([group.count for group in self._groups], limit.sum(axis=0))
         missing = int(most.sum()) - placed
+        usable, counts = np.count_nonzero(limit, axis=0).tolist(), most.tolist()
         for service, among in self.services.items():
-            count = int(most[among].sum()) - missing
-            own[service] = _level_squares(nodes.tasks_of(service), limit[:, among].sum(axis=1), count)
+            held, count = nodes.tasks_of(service), sum(counts[at] for at in among) - missing
+            if count <= usable[among[0]] and not np.count_nonzero(held):  # A new service, as most are.
+                own[service] = float(max(count, 0))
+            else:
+                own[service] = _level_squares(held, limit[:, among].sum(axis=1), count)
         if self.name == "spread":
             load = _level_squares(nodes.tasks, limit.sum(axis=1), placed)
         else:
@@ -246,7 +250,5 @@ def _may_fit(group: Group, view: ClusterView) -> bool:
 
 def _level_squares(held: Counts, room: Ints, count: int) -> float:
     """Return the least sum of squares after adding `count` tasks."""
-    if not np.count_nonzero(held) and count <= np.count_nonzero(room):  # A new service, as most are.
-        return float(max(count, 0))
     tasks = held + level(held, room, count, held)
     return float(tasks @ tasks)

@@ -104,6 +104,8 @@ class SearchProblem:
         Groups with other hard terms are frozen: ranked choices, and affinity to their own service. `in_order`: tasks
         count for the affinity of later groups only, as in a plan of placements.
         """
+        if view.are_independent(groups):  # They have no rules, and `capacity` is cached.
+            return cls.of_resources(groups, view.nodes, [view.capacity(group) for group in groups])
         problem = cls.of_resources(groups, view.nodes, [view.node_capacity(group) for group in groups])
         problem.add_hard_rules(view, in_order=in_order)
         return problem

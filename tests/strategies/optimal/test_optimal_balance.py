@@ -1,10 +1,11 @@
 """Plans of `optimal` on unequal nodes."""
 
 import pytest
+from swarmlab_strategies.optimal.solver_process import Solver
 
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.plan_evaluator import choose_objective
-from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, tasks_of
+from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NODES = [a_node("n0", cpus=4, memory=4096 * MIB), a_node("n1", cpus=16, memory=16384 * MIB)]
 
@@ -52,6 +53,36 @@ def test_groups_are_independent_only_without_rules(plugins, fields):
     view = SchedulerHarness(NODES, a_service("a", 1), a_service("b", 1, **fields), host=host).seen()
     assert view.are_independent([view.group_of("a"), view.group_of("b")]) == (not plugins and not fields)
     assert not view.are_independent([view.group_of("a")] * 2)
+
+
+@pytest.mark.parametrize(("count", "small"), [(1, 0), (5, 1)])
+def test_tasks_without_a_service_follow_the_capacity(count, small):
+    tasks = [a_task(f"t{at}", cpus=0.5) for at in range(count)]
+    assert SchedulerHarness(NODES, tasks, host=Host.load("optimal", strict=True)).on()["n0"] == small
+
+
+@pytest.mark.parametrize("strategy", ["optimal-moves", "lasting"])
+@pytest.mark.parametrize("legacy", [False, True])
+def test_only_legacy_begins_on_the_small_node(strategy, legacy):
+    web = a_service("web", 1, cpus=0.5)
+    parameters = {"legacy": legacy} | ({"effort": 1e-9} if strategy == "optimal-moves" else {})
+    host = Host.load(strategy, parameters=parameters, strict=True)
+    assert SchedulerHarness(NODES, web, tasks_of(web, 1), host=host).on()["n0"] == legacy
+
+
+@pytest.mark.parametrize(("objective", "is_weighted"), [("load", False), ("balance", True)])
+def test_the_legacy_formula_of_load_has_no_weights(objective, is_weighted):
+    host = Host.load("optimal", parameters={"objective": objective, "legacy": True})
+    assert ("mean node" in host.strategy.formula()) == is_weighted
+
+
+@pytest.mark.parametrize(("preferences", "calls"), [([], 0), (["node.labels.zone"], 1)])
+def test_the_solver_gets_a_larger_batch_only_for_earlier_goals(preferences, calls, monkeypatch):
+    requests, solve = [], Solver.solve
+    monkeypatch.setattr(Solver, "solve", lambda self, request: requests.append(request) or solve(self, request))
+    services = [a_service(f"s{at}", 1, cpus=0.1 + at / 17, preferences=preferences) for at in range(12)]
+    assert not deploy(services, effort=0.001).pending()
+    assert len(requests) == calls
 
 
 def test_regret_is_measured_by_the_own_objective():
