@@ -421,22 +421,21 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
 
 
 def count_shortages(refused: Sequence[Refusals]) -> tuple[api.Shortage, ...]:
-    """Return each reason with the number of nodes that it excludes, most nodes first.
+    """Return each reason with its number of nodes. The reason that applies to the most nodes is first.
 
     A node counts for each of its reasons, unless it is not available at all. A filter may have several.
     """
-    unready = next((refusal.mask for refusal in refused if refusal.plugin == READY), None)
     masks: dict[tuple[str, str], Flags] = {}
     for refusal in refused:
         key = refusal.plugin, refusal.reason
-        mask = refusal.mask if unready is None or refusal.plugin == READY else refusal.mask & ~unready
-        masks[key] = masks[key] | mask if key in masks else mask
-    counted = [(key, int(np.count_nonzero(mask))) for key, mask in masks.items()]
-    return tuple(
-        api.Shortage(plugin, format_shortage(plugin, reason, nodes), nodes)
-        for (plugin, reason), nodes in sorted(counted, key=lambda entry: -entry[1])
-        if nodes
-    )
+        masks[key] = masks[key] | refusal.mask if key in masks else refusal.mask
+    unready = masks.get((READY, REASONS[READY]))
+    found = []
+    for (plugin, reason), mask in sorted(masks.items(), key=lambda entry: -np.count_nonzero(entry[1])):
+        counted = mask if unready is None or plugin == READY else mask & ~unready
+        if nodes := int(np.count_nonzero(counted)):
+            found.append(api.Shortage(plugin, format_shortage(plugin, reason, nodes), nodes))
+    return tuple(found)
 
 
 def format_shortage(plugin: str, reason: str, nodes: int) -> str:

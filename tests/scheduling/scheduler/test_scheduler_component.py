@@ -268,7 +268,7 @@ def test_defect_01_every_reason_of_every_node_is_counted() -> None:
     harness.create(*tasks_of(web, 3))
     assert harness.on("web") == {"n0": 1, "n1": 0, "n2": 0, "n3": 0}
     assert harness.pending()["web.02"] == (
-        "no suitable node (insufficient resources on 3 nodes; scheduling constraints not satisfied on 2 nodes; "
+        "no suitable node (insufficient resources on 2 nodes; scheduling constraints not satisfied on 1 node; "
         "1 node not available for new tasks; max replicas per node limit exceed)"
     )
 

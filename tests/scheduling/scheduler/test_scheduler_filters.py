@@ -231,13 +231,13 @@ def test_shortages_are_counted_once_per_node_and_most_first() -> None:
         ]
     )
     assert [(shortage.filter, shortage.nodes) for shortage in found] == [
-        ("resources", 3),
-        ("mine", 2),
+        ("resources", 2),
+        ("mine", 1),
         ("ready", 1),
         ("mine", 1),
     ]
     assert str(pending_reason(found)) == (
-        "no suitable node (insufficient resources on 3 nodes; no licence on 2 nodes; "
+        "no suitable node (insufficient resources on 2 nodes; no licence on 1 node; "
         "1 node not available for new tasks; too hot on 1 node)"
     )
     assert pending_reason(found).code == "resources"

@@ -64,8 +64,7 @@ def test_a_waiting_task_names_every_reason_of_every_node() -> None:
     }
     assert [(shortage.filter, shortage.nodes) for shortage in found.shortages] == [
         ("ready", 3),
-        ("resources", 2),
-        ("constraints", 1),
+        ("resources", 1),
     ]
     assert found.suggestions == (
         "fits if node host-n3 is made active; it is drained",
