@@ -37,6 +37,7 @@ from interop import (
     stock_predictions,
     stock_reboots,
     stock_search,
+    stock_updates,
     swarmlab_joins,
 )
 from interop.control_plane_stage import control_plane
@@ -47,7 +48,7 @@ from kubernetes_plane import find_programs
 Chapter = Callable[..., object]
 
 STOCK = (stock_moves, stock_empty, stock_leaders, stock_managers, stock_home_lab, stock_search)
-STOCK += (stock_predictions, stock_reboots)
+STOCK += (stock_predictions, stock_reboots, stock_updates)
 DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
     import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))
