@@ -300,3 +300,18 @@ def test_deploying_again_retries_only_a_failed_job(swarm, deploy, mode, policy):
     lines = [deploy(cluster, job)[0].lines[-1] for _ in range(3)]
     assert lines == ["Restarted failed job s_a", "Unchanged service s_a", "Unchanged service s_a"]
     assert cluster.tasks("s_a", api.TaskState.COMPLETE)
+
+
+@pytest.mark.parametrize(("mode", "word"), [("global-job", "Unchanged"), ("replicated-job", "Restarted")])
+def test_a_drain_fails_only_a_replicated_job(swarm, deploy, mode, word):
+    cluster, job = swarm(), a_service(mode=mode, restart_policy={"condition": "none"})
+    _, [nodes] = deploy(cluster, job)
+    cluster.type(f"node drain {min(nodes)}")
+    assert deploy(cluster, job)[0].lines[-1].startswith(word)
+
+
+def test_a_queued_job_names_the_volume_that_it_waits_for(swarm):
+    cluster = swarm("--queue fcfs")
+    cluster.type(f"service create --name db {VOLUME} box")
+    cluster.type(f"node drain {min(cluster.running('db'))}", f"{JOB} tar")
+    assert "the node with its volume rows does not accept it" in cluster.pending("backup")[0]

@@ -174,6 +174,7 @@ def test_the_warning_about_capacity_counts_no_completed_task(crowded):
         ("serves done", False),
         ("serves done done done", False),
         ("serves fails done", False),
+        ("serves misspelled done done", False),
         ("fails done done", False),
         ("done serves done", False),
     ],
@@ -184,6 +185,7 @@ def test_only_a_finished_version_makes_a_service_one_shot(swarm, versions, succe
     cluster = swarm(workers=1, history=0)
     cluster.model("db", "done", run="1s")
     cluster.model("db", "fails", run="1s", exit_code=1)
+    cluster.model("db", "misspelled", prepare_fails=1)
     first, *later = versions.split()
     cluster.type(f"service create --name db --restart-condition {condition} {first}")
     for image in later:
@@ -215,14 +217,38 @@ def test_one_replica_that_has_exited_does_not_make_a_server_one_shot(swarm):
     assert len(cluster.tasks("db")) == 2
 
 
-@pytest.mark.parametrize("mode", ["replicated", "global"])
-def test_the_wait_fails_if_an_update_has_continued_until_no_server_is_left(swarm, mode):
+@pytest.mark.parametrize(
+    ("condition", "code", "state"), [("none", 1, "PAUSED"), ("on-failure", 1, "PAUSED"), ("none", 0, "COMPLETED")]
+)
+def test_a_version_that_fails_after_a_long_time_was_a_server(swarm, condition, code, state):
+    cluster = swarm(workers=1)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "long", run="11m", exit_code=code)
+    cluster.type(f"service create --name db --restart-condition {condition} --restart-delay 1m done")
+    cluster.type("service update --image long --restart-delay 40s db")
+    cluster.pass_time("11m")
+    cluster.type("service update --image done db")
+    cluster.pass_time("1m")
+    assert cluster.service("db").update_status.state.name == state
+
+
+def test_a_server_that_once_daemonized_is_a_server_during_a_drain(swarm):
     cluster = swarm()
-    cluster.model("db", "v2", run="1s")
-    cluster.type(f"service create --name db --mode {mode} --restart-condition none --update-failure-action continue v1")
-    cluster.type("service update --image v2 db")
-    result = cluster.run("service update --wait --timeout 1ms db")
-    assert (result.code, "ended with exit code 0" in result.err) == (1, True)
+    cluster.model("db", "done", run="1s")
+    cluster.type("service create --name db --restart-condition on-failure done", "service update --image serves db")
+    cluster.model("db", "serves", prepare="40s")
+    cluster.type(f"node drain {min(cluster.running('db'))}", "service update --image done db")
+    assert cluster.service("db").update_status.state is api.UpdateState.PAUSED
+
+
+@pytest.mark.parametrize("mistake", ["--reserve-cpu 9 done", "misspelled"])
+def test_a_version_that_never_started_is_no_evidence(swarm, mistake):
+    cluster = swarm(workers=1)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "misspelled", prepare_fails=1)
+    cluster.type(f"service create --name db --restart-condition none {mistake}")
+    cluster.type("service update --image done --reserve-cpu 1 db", "service update --force db")
+    assert cluster.service("db").update_status.state is api.UpdateState.COMPLETED
 
 
 def test_a_node_that_is_down_counts_for_no_other_reason(swarm):

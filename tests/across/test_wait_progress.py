@@ -54,7 +54,7 @@ def test_a_slow_change_succeeds(cluster, flags, times, line):
 
 
 def test_a_rollback_has_its_own_delays(cluster):
-    cluster.type("service create --name web --rollback-monitor 45s v1", UPDATE)
+    cluster.type("service create --name web --replicas 3 --rollback-delay 45s v1", UPDATE)
     assert measure(cluster, "service rollback --wait web")[0] == 0
 
 
@@ -64,6 +64,7 @@ def test_a_rollback_has_its_own_delays(cluster):
         ("service update --wait --reserve-cpu 9 --update-monitor 5m web", 30),
         ("service update --wait --reserve-cpu 3 --update-monitor 5m web", 30),
         ("service create --wait --name loop fails", 30),
+        ("service create --wait --name loop --mode replicated-job --restart-delay 0s fails", 30),
         ("service create --wait --name loop --restart-delay 20s fails", 50),
         ("service create --wait --name loop --label swarmlab.update.timeout=20s hangs", 50),
         (f"{UPDATE} --update-delay 10s --timeout 30s", 28),
@@ -76,3 +77,32 @@ def test_a_stuck_service_and_an_explicit_timeout_end_the_wait(cluster, line, lim
     code, seconds = measure(cluster, line)
     assert code == 3
     assert limit <= seconds <= limit + 25
+
+
+def test_a_paused_node_does_not_shorten_the_monitor_time(cluster):
+    cluster.type(
+        "service create --name web --mode global --update-monitor 1m v1", "node update --availability pause w1"
+    )
+    assert measure(cluster, UPDATE)[0] == 0
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+@pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
+def test_a_server_that_exits_with_0_fails_the_wait(cluster, mode, action):
+    cluster.model("web", "v2", run="1s")
+    cluster.type(
+        f"service create --name web --mode {mode} --restart-condition none --update-failure-action {action} v1"
+    )
+    result = cluster.run(UPDATE)
+    assert (result.code, "ended with exit code 0" in result.err) == (1, True)
+
+
+def test_an_unchanged_stack_succeeds_after_a_rollback_and_after_a_long_migration(cluster, tmp_path):
+    def deploy(tag):
+        rules = "{restart_policy: {condition: none}, update_config: {failure_action: rollback}}"
+        (tmp_path / "s.yml").write_text(f"services: {{a: {{image: 'box:{tag}', deploy: {rules}}}}}")
+        return cluster.run(f"stack deploy --wait --resolve-image never -c {tmp_path}/s.yml s").code
+
+    cluster.model("s_a", "box:exits", run="1s")
+    cluster.model("s_a", "box:long", run="15s")
+    assert [deploy(tag) for tag in ("serves", "exits", "serves", "long", "long")] == [0, 1, 0, 0, 0]

@@ -201,8 +201,8 @@ async def service_converged(
     except api.NotFound as error:
         raise api.NotFound(f"service {service_id} was removed in the meantime") from error
     name = api.name_of(service)
-    _check_update(service, rolled_back=rolled_back)
     everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
+    _check_update(service, everything, rolled_back=rolled_back)
     mode = api.mode_of(service.spec)
     if mode.is_job:
         return _job(service, everything)
@@ -227,11 +227,12 @@ async def service_converged(
     milestones = list_milestones(everything)
     if (status := service.update_status) and is_updating(service):
         text += f"; {status.message or status.state.name.lower().replace('_', ' ')}"
-        return ConvergenceStatus(False, text, late, milestones=milestones | list_pauses(service, everything, fresh))
+        return ConvergenceStatus(False, text, late, milestones=milestones | list_pauses(service, status, fresh))
     ended = _not_replaced(fresh)
+    _check_ended(text, [task for task in ended if _has_exited_in_update(task, service)], 0)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
-    complete = [task for task in complete if not is_known_server(task)][: max(wanted - len(alive), 0)]
+    complete = complete[: max(wanted - len(alive), 0)]
     if complete:
         text += f", {len(complete)} ended with exit code 0"
     missing = wanted - len(alive) - len(complete)
@@ -260,15 +261,31 @@ def _age(instant: int | None) -> float:
     return age if age >= 0 else float("inf")
 
 
-def _check_update(service: api.Service, *, rolled_back: bool) -> None:
+def _check_update(service: api.Service, tasks: Sequence[api.Task], *, rolled_back: bool) -> None:
     status = service.update_status
     if status is None:
         return
     name = api.name_of(service)
     if status.state in _STUCK:
-        raise CommandError(f"service {name}: {status.message}")
-    if status.state is api.UpdateState.ROLLBACK_COMPLETED and not rolled_back:
-        raise CommandError(f"service {name}: the update failed and was rolled back; see 'swarmlab service ps {name}'")
+        text = status.message
+    elif status.state is api.UpdateState.ROLLBACK_COMPLETED and not rolled_back:
+        text = f"the update failed and was rolled back; see 'swarmlab service ps {name}'"
+    else:
+        return
+    if exited := [task for task in newest_first(tasks) if _is_exited_server(task)]:
+        text += f"\n  {slot_name(exited[0])} ({exited[0].id}) {_end(exited[0])}, but a server must keep running; "
+        text += "a migration needs the mode replicated-job"
+    raise CommandError(f"service {name}: {text}")
+
+
+def _is_exited_server(task: api.Task) -> bool:
+    return task.status.state is api.TaskState.COMPLETE and is_known_server(task)
+
+
+def _has_exited_in_update(task: api.Task, service: api.Service) -> bool:
+    """Return whether a server has exited with 0 during an update that continued all the same."""
+    completed_at = service.update_status.completed_at if service.update_status is not None else None
+    return _is_exited_server(task) and (task.status.applied_at or 0) < (completed_at or 0)
 
 
 def _not_replaced(tasks: Sequence[api.Task]) -> list[api.Task]:

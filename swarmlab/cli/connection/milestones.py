@@ -1,16 +1,16 @@
 """What counts as progress while a command waits without --timeout.
 
-A milestone is a state that a slot reaches with one version of its service. A crash loop repeats its milestones, and so
-makes no progress.
+A milestone is a state that a slot reaches with one version of its service. A slot in a crash loop has none.
 """
 
 import argparse
+from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from time import monotonic_ns
 
 from swarmlab import api
-from swarmlab.api.defaults import monitor_time, start_timeout
-from swarmlab.scheduling.facts.service_health import place_of
+from swarmlab.api.defaults import REPLACES, monitor_time, start_timeout
+from swarmlab.scheduling.facts.service_health import LOOP, place_of
 
 #: {milestone: how long it may last, in nanoseconds}
 Milestones = Mapping[Hashable, int]
@@ -46,30 +46,41 @@ class WaitLimit:
 
 def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
     """Return the milestones of the tasks that have not ended, and of completed jobs."""
-    retried = {_to_step(task) for task in tasks if task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)}
     found: dict[Hashable, int] = {}
-    for task in tasks:
+    failures_in_a_row = Counter[Hashable]()
+    for task in sorted(tasks, key=lambda task: task.meta.created_at or 0):
         step, state = _to_step(task), task.status.state
+        if state in (api.TaskState.FAILED, api.TaskState.REJECTED):
+            failures_in_a_row[step] += 1
+            continue
+        failures = failures_in_a_row.pop(step, 0)
         is_wanted = task.desired_state <= api.TaskState.COMPLETE
-        if state <= api.TaskState.RUNNING or (is_wanted and state is api.TaskState.COMPLETE):
-            # Polls miss brief states. In a crash loop, they would find a new one from time to time.
-            is_retry = step in retried and state < api.TaskState.RUNNING
-            found[step, "retry" if is_retry else state, is_wanted] = _find_duration(task)
+        if is_wanted and failures >= LOOP and state <= api.TaskState.RUNNING:
+            continue
+        if is_wanted or state <= api.TaskState.RUNNING:
+            found[step, state, is_wanted] = _find_duration(task)
     return found
 
 
-def list_pauses(service: api.Service, tasks: Sequence[api.Task], updated: Sequence[api.Task]) -> dict[Hashable, int]:
-    """Return the milestones of an update: the delay after each new task, and the monitor time after the last one."""
-    is_rollback = service.update_status is not None and service.update_status.state is api.UpdateState.ROLLBACK_STARTED
+def list_pauses(service: api.Service, status: api.UpdateStatus, updated: Sequence[api.Task]) -> dict[Hashable, int]:
+    """Return the milestones of an update: the monitor time of each new task, or its delay while another one is late."""
+    is_rollback = status.state is api.UpdateState.ROLLBACK_STARTED
     config = api.rollback_config(service.spec) if is_rollback else api.update_config(service.spec)
-    started = [task for task in updated if task.status.state >= api.TaskState.RUNNING]
-    remaining = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.RUNNING and task.node_id}
-    remaining.difference_update(map(place_of, started))
-    return dict.fromkeys(map(_to_step, started), config.delay if remaining else monitor_time(config))
+    started, duration = [], monitor_time(config)
+    for task in updated:
+        if (task.meta.created_at or 0) < (status.started_at or 0):
+            continue  # A rollback has the spec of earlier tasks.
+        if task.status.state >= api.TaskState.RUNNING:
+            started.append(_to_step(task))
+        elif REPLACES in task.annotations.labels:
+            duration = config.delay
+    return dict.fromkeys(started, duration)
 
 
 def _to_step(task: api.Task) -> Hashable:
-    return task.service_id, place_of(task), task.spec_version
+    # `place_of` would give the first slot of a replicated job another place on each node.
+    place = place_of(task) if task.job_iteration is None else task.slot
+    return task.service_id, place, task.spec_version
 
 
 def _find_duration(task: api.Task) -> int:

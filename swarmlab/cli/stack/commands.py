@@ -105,6 +105,8 @@ async def _make_service(
     if _stack_of(present) != stack:
         raise CommandError(f"service {name} already exists and does not belong to stack {stack}", Exit.CONFLICT)
     if spec == present.spec and not await _is_failed_job(client, present):
+        if present.update_status is not None and present.update_status.state is api.UpdateState.ROLLBACK_COMPLETED:
+            await update_spec(client, present, spec)  # That clears the status, for which --wait would fail.
         print_line(f"Unchanged service {name}")
         return present.id, False
     await update_spec(client, present, spec)
@@ -123,7 +125,10 @@ async def _is_failed_job(client: Client, service: api.Service) -> bool:
     tasks = await client.list_tasks(api.Filters(service_ids=(service.id,)))
     current = [task for task in tasks if task.job_iteration == service.job_status.job_iteration]
     filled = {slot_of(task, mode) for task in current if is_live(task) or has_finished(task)}
-    return any(slot_of(task, mode) not in filled for task in current)
+    given_up = [task for task in current if slot_of(task, mode) not in filled]
+    if mode.is_global:  # A node that was drained or lost needs no task.
+        return any(task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED) for task in given_up)
+    return bool(given_up)
 
 
 def _warn(text: str) -> None:

@@ -155,7 +155,7 @@ class ServiceData:
         """Return a copy of another service; the tasks of a job take turns. `own`: where the slot has run before."""
         copies = [*self._copies.values()] or [*self._inherited.values()]
         if not copies:
-            return own and own._replace(is_optional=True)  # It may be scratch space.
+            return None if own is None else own._replace(is_optional=True)  # It may be scratch space.
         best = copies[0]
         ready = [
             each for each in copies if each.source == best.source and api.node_takes_tasks(self._view.node(each.node))

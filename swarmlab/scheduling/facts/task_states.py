@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.defaults import is_known_server, may_finish
+from swarmlab.api.defaults import may_finish
 from swarmlab.framework.store import Snapshot
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
@@ -55,8 +55,8 @@ def has_stopped(task: api.Task) -> bool:
 
 
 def has_finished(task: api.Task) -> bool:
-    """Return whether the task has ended with exit code 0, and nothing shows that it should have gone on."""
-    return task.status.state is _COMPLETE and may_finish(task) and not is_known_server(task)
+    """Return whether the task has ended with exit code 0, and nothing depended on it."""
+    return task.status.state is _COMPLETE and may_finish(task)
 
 
 def is_updating(service: api.Service) -> bool:

@@ -8,12 +8,14 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 
 from swarmlab import api
-from swarmlab.api.defaults import ONE_SHOT, is_known_server, is_one_shot, monitor_time
+from swarmlab.api.defaults import ONE_SHOT, is_known_server, is_one_shot, monitor_time, start_timeout
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
+    created_at,
     ended_at,
     has_finished,
+    has_stopped,
     is_live,
     may_be_running,
     slot_of,
@@ -39,26 +41,39 @@ class OneShotEvidence:
     def find_labels(self, key: SlotKey) -> dict[str, str]:
         """Return the label for the next task of the slot. The first version in a slot has none."""
         slot = self._list_tasks(key)
-        if not slot:
+        if all(map(_is_blank, slot)):
             return {}
-        if not self._is_dirty(slot[-1]):
-            inherited = slot[-1].annotations.labels.get(ONE_SHOT)
-            return {ONE_SHOT: inherited} if inherited else {}
-        is_proven = self._has_evidence(slot) and not self._has_server
+        last = slot[-1]
+        if self._is_dirty(last):
+            is_proven = self._has_evidence(slot) and not self._has_server
+        elif ONE_SHOT in last.annotations.labels:
+            is_proven = is_one_shot(last) and not self._has_served(last)
+        else:
+            return {}
         return {ONE_SHOT: "true" if is_proven else "false"}
 
     def _list_tasks(self, key: SlotKey) -> list[api.Task]:
         return [task for task in tasks_at(self._view, key) if task.desired_state < api.TaskState.REMOVE]
 
+    def _has_served(self, task: api.Task) -> bool:
+        """Return whether the task has lived too long for a migration, without completing."""
+        if task.status.state is api.TaskState.COMPLETE:
+            return False
+        end = ended_at(task) if has_stopped(task) else self._now
+        return end - created_at(task) > start_timeout(self._service.spec.annotations.labels)
+
     def _has_evidence(self, slot: Sequence[api.Task]) -> bool:
-        *earlier, last = slot
+        last = slot[-1]
         if not is_one_shot(last):
             return has_finished(last)
-        if self._rolls_back or last.status.state not in (api.TaskState.STARTING, api.TaskState.RUNNING):
-            return True
+        if self._rolls_back:
+            return True  # The label is about the earlier version.
+        running = [task for task in slot if task.status.state in (api.TaskState.STARTING, api.TaskState.RUNNING)]
+        if not running:
+            return not self._has_served(last)
         # This version may be a server after all, unless it is in a crash loop.
-        failures = [task for task in earlier if task.status.state is api.TaskState.FAILED and task.spec == last.spec]
-        is_young = self._now - ended_at(last) <= monitor_time(api.update_config(self._service.spec))
+        failures = [task for task in slot if task.status.state is api.TaskState.FAILED and task.spec == last.spec]
+        is_young = self._now - ended_at(running[0]) <= monitor_time(api.update_config(self._service.spec))
         return bool(failures) and is_young
 
     @cached_property
@@ -72,3 +87,9 @@ class OneShotEvidence:
             if is_replaced and not self._has_evidence(self._list_tasks(slot_of(task, mode))):
                 return True
         return False
+
+
+def _is_blank(task: api.Task) -> bool:
+    """Return whether the task says nothing about its service: it has found no node or no image, and has no label."""
+    has_not_started = not task.node_id or task.status.state is api.TaskState.REJECTED
+    return has_not_started and ONE_SHOT not in task.annotations.labels

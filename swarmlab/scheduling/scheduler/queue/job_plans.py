@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
+from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group
 from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
@@ -63,12 +64,16 @@ def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Grou
     for batch in index.batches(job):
         first = batch.tasks[0]
         group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
-        data = ServiceData.of_task(view.snapshot, first)
-        home = data.find_home(first.slot) if data is not None else None
-        if home is not None and not home.is_optional:
+        if home := _find_awaited_data(first, view):
             group = replace(group, constraints=(*group.constraints, f"node.id=={home.node}"))
         groups.append(replace(group, job=job))
     return list(map(view.register_group, groups))
+
+
+def _find_awaited_data(task: api.Task, view: SchedulerView) -> DataHome | None:
+    data = ServiceData.of_task(view.snapshot, task)
+    home = data.find_home(task.slot) if data is not None else None
+    return None if home is None or home.is_optional else home
 
 
 def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
@@ -76,6 +81,8 @@ def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
     for group in register_groups(job, index, view):
         room = view.total_room(group)
         if not room:
+            if home := _find_awaited_data(next(iter(index.tasks[job].values())), view):
+                return f"the node with its {home.text} does not accept it"
             return str(pending_reason(count_shortages(view.refusals(group))))
         if room < group.count:
             return f"capacity for {room} of {group.count} tasks"
