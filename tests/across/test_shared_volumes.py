@@ -315,3 +315,13 @@ def test_a_queued_job_names_the_volume_that_it_waits_for(swarm):
     cluster.type(f"service create --name db {VOLUME} box")
     cluster.type(f"node drain {min(cluster.running('db'))}", f"{JOB} tar")
     assert "the node with its volume rows does not accept it" in cluster.pending("backup")[0]
+
+
+@pytest.mark.parametrize(("flags", "running"), [("", 0), ("--queue fcfs", 1)])
+def test_a_job_that_cannot_fit_beside_the_writer_waits_only_for_an_absent_node(swarm, flags, running):
+    cluster = swarm(flags)
+    cluster.type(f"service create --name db --reserve-cpu 3 {VOLUME} box")
+    if not running:
+        cluster.type(f"node drain {min(cluster.running('db'))}")
+    cluster.type(f"{JOB} --reserve-cpu 3 tar")
+    assert len(cluster.tasks("backup")) == running

@@ -39,6 +39,14 @@ def wait(cluster):
         (VOLUME, [f"{FILL} box", GROW], "1/1 (update blocked)", 1, "needs 2 CPUs"),
         (VOLUME, [f"{FILL} --mode replicated-job box", GROW], "1/1 (update blocked)", 3, "needs 2 CPUs"),
         (VOLUME, [f"{FILL} --restart-condition on-failure box", GROW], "1/1 (update blocked)", 1, "needs 2 CPUs"),
+        (
+            VOLUME,
+            [f"{FILL} --update-monitor 1h box", "service update --force big", GROW],
+            "1/1 (update blocked)",
+            3,
+            "2 CPUs",
+        ),
+        ("--reserve-cpu 9", ["service update --force db"], "0/1", 3, "resources"),
         (VOLUME, [f"{FILL} --stop-grace-period 1h slow", GROW, "service rm big"], "1/1 (update blocked)", 3, "2 CPUs"),
         ("", ["service update --constraint-add node.hostname==w9 db"], "1/1 (update blocked)", 1, "constraints"),
         (
@@ -259,3 +267,23 @@ def test_a_node_that_is_down_counts_for_no_other_reason(swarm):
     assert cluster.pending("db") == [
         "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"
     ]
+
+
+@pytest.mark.parametrize("mistake", ["--reserve-cpu 9", "--image misspelled"])
+def test_a_version_that_cannot_start_leaves_a_migration_one_shot(swarm, mistake):
+    cluster = swarm(workers=1, history=0)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "misspelled", prepare_fails=1)
+    cluster.type("service create --name db --restart-condition none done", f"service update {mistake} db")
+    cluster.pass_time("11m")
+    cluster.type("service update --image done --reserve-cpu 1 db")
+    assert cluster.service("db").update_status.state is api.UpdateState.COMPLETED
+
+
+def test_the_failure_of_an_earlier_version_is_no_crash_loop(swarm):
+    cluster = swarm(workers=1)
+    cluster.model("db", "done", run="1s")
+    cluster.model("db", "fails", run="1s", exit_code=1)
+    cluster.type("service create --name db --restart-condition none --update-monitor 1m done")
+    cluster.type(*(f"service update --image {image} db" for image in ("fails", "serves", "done")))
+    assert cluster.service("db").update_status.state is api.UpdateState.PAUSED

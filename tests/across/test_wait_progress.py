@@ -87,7 +87,7 @@ def test_a_paused_node_does_not_shorten_the_monitor_time(cluster):
 
 
 @pytest.mark.parametrize("mode", ["replicated", "global"])
-@pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
+@pytest.mark.parametrize("action", ["pause", "rollback", "continue", "pause --update-max-failure-ratio 1"])
 def test_a_server_that_exits_with_0_fails_the_wait(cluster, mode, action):
     cluster.model("web", "v2", run="1s")
     cluster.type(
@@ -95,6 +95,9 @@ def test_a_server_that_exits_with_0_fails_the_wait(cluster, mode, action):
     )
     result = cluster.run(UPDATE)
     assert (result.code, "ended with exit code 0" in result.err) == (1, True)
+    assert cluster.run(UPDATE).code == 1, "as when CI retries its job"
+    cluster.model("web", "v3", run="1s", exit_code=1)
+    assert "exit code 0" not in cluster.run("service update --wait --image v3 --update-failure-action pause web").err
 
 
 def test_an_unchanged_stack_succeeds_after_a_rollback_and_after_a_long_migration(cluster, tmp_path):
@@ -106,3 +109,10 @@ def test_an_unchanged_stack_succeeds_after_a_rollback_and_after_a_long_migration
     cluster.model("s_a", "box:exits", run="1s")
     cluster.model("s_a", "box:long", run="15s")
     assert [deploy(tag) for tag in ("serves", "exits", "serves", "long", "long")] == [0, 1, 0, 0, 0]
+
+
+def test_the_time_without_progress_begins_after_the_second_failure(cluster):
+    cluster.model("web", "v1", run="45s", exit_code=1)
+    code, seconds = measure(cluster, "service create --wait --name web --mode replicated-job --restart-delay 0s v1")
+    assert code == 3
+    assert 120 <= seconds <= 135

@@ -229,7 +229,7 @@ async def service_converged(
         text += f"; {status.message or status.state.name.lower().replace('_', ' ')}"
         return ConvergenceStatus(False, text, late, milestones=milestones | list_pauses(service, status, fresh))
     ended = _not_replaced(fresh)
-    _check_ended(text, [task for task in ended if _has_exited_in_update(task, service)], 0)
+    _check_ended(text, [task for task in ended if _is_dead_server(task, service)], 0)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
     complete = complete[: max(wanted - len(alive), 0)]
@@ -272,7 +272,8 @@ def _check_update(service: api.Service, tasks: Sequence[api.Task], *, rolled_bac
         text = f"the update failed and was rolled back; see 'swarmlab service ps {name}'"
     else:
         return
-    if exited := [task for task in newest_first(tasks) if _is_exited_server(task)]:
+    exited = [task for task in newest_first(tasks) if task.status.state in _ENDED]
+    if exited and _is_exited_server(exited[0]):
         text += f"\n  {slot_name(exited[0])} ({exited[0].id}) {_end(exited[0])}, but a server must keep running; "
         text += "a migration needs the mode replicated-job"
     raise CommandError(f"service {name}: {text}")
@@ -282,10 +283,13 @@ def _is_exited_server(task: api.Task) -> bool:
     return task.status.state is api.TaskState.COMPLETE and is_known_server(task)
 
 
-def _has_exited_in_update(task: api.Task, service: api.Service) -> bool:
-    """Return whether a server has exited with 0 during an update that continued all the same."""
-    completed_at = service.update_status.completed_at if service.update_status is not None else None
-    return _is_exited_server(task) and (task.status.applied_at or 0) < (completed_at or 0)
+def _is_dead_server(task: api.Task, service: api.Service) -> bool:
+    """Return whether a server has exited with 0, unless the last update shows that it has outlived its monitor time."""
+    if not _is_exited_server(task):
+        return False
+    config = api.update_config(service.spec)
+    ignores_failures = config.failure_action is api.FailureAction.CONTINUE or config.max_failure_ratio > 0
+    return service.update_status is None or ignores_failures
 
 
 def _not_replaced(tasks: Sequence[api.Task]) -> list[api.Task]:

@@ -10,7 +10,7 @@ from time import monotonic_ns
 
 from swarmlab import api
 from swarmlab.api.defaults import REPLACES, monitor_time, start_timeout
-from swarmlab.scheduling.facts.service_health import LOOP, place_of
+from swarmlab.scheduling.facts.service_health import LOOP, newest_first, place_of
 
 #: {milestone: how long it may last, in nanoseconds}
 Milestones = Mapping[Hashable, int]
@@ -48,17 +48,17 @@ def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
     """Return the milestones of the tasks that have not ended, and of completed jobs."""
     found: dict[Hashable, int] = {}
     failures_in_a_row = Counter[Hashable]()
-    for task in sorted(tasks, key=lambda task: task.meta.created_at or 0):
+    for task in reversed(newest_first(tasks)):
         step, state = _to_step(task), task.status.state
         if state in (api.TaskState.FAILED, api.TaskState.REJECTED):
             failures_in_a_row[step] += 1
             continue
         failures = failures_in_a_row.pop(step, 0)
         is_wanted = task.desired_state <= api.TaskState.COMPLETE
-        if is_wanted and failures >= LOOP and state <= api.TaskState.RUNNING:
+        if is_wanted and failures >= LOOP:
             continue
         if is_wanted or state <= api.TaskState.RUNNING:
-            found[step, state, is_wanted] = _find_duration(task)
+            found[step, failures, state, is_wanted] = _find_duration(task)
     return found
 
 

@@ -124,7 +124,7 @@ async def _is_failed_job(client: Client, service: api.Service) -> bool:
     mode = api.mode_of(service.spec)
     tasks = await client.list_tasks(api.Filters(service_ids=(service.id,)))
     current = [task for task in tasks if task.job_iteration == service.job_status.job_iteration]
-    filled = {slot_of(task, mode) for task in current if is_live(task) or has_finished(task)}
+    filled = {slot_of(task, mode) for task in current if has_finished(task) or is_live(task)}
     given_up = [task for task in current if slot_of(task, mode) not in filled]
     if mode.is_global:  # A node that was drained or lost needs no task.
         return any(task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED) for task in given_up)

@@ -57,7 +57,7 @@ class OneShotEvidence:
 
     def _has_served(self, task: api.Task) -> bool:
         """Return whether the task has lived too long for a migration, without completing."""
-        if task.status.state is api.TaskState.COMPLETE:
+        if task.status.state not in (api.TaskState.RUNNING, api.TaskState.FAILED):
             return False
         end = ended_at(task) if has_stopped(task) else self._now
         return end - created_at(task) > start_timeout(self._service.spec.annotations.labels)
