@@ -111,9 +111,9 @@ class BatchSearch:
         view, placements, misfit, missing = self.view, list[Placement](), "", []
         for group, column in zip(self.groups, counts.T, strict=True):
             placement = Placement.of(group.id, column)
-            if placement.total and (why := view.why_infeasible(Plan((placement,)))):
+            if len(placement.nodes) and (why := view.why_infeasible(Plan((placement,)))):
                 placement, misfit = Placement.of(group.id, np.minimum(column, view.capacity(group))), misfit or why
-            if placement.total:
+            if len(placement.nodes):
                 placements.append(placement)
                 view = view.after(placement)
             missing.append(group.count - placement.total)

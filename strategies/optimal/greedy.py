@@ -1,6 +1,6 @@
 """The greedy strategies that make the initial plans of `optimal`."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 
@@ -28,6 +28,7 @@ from swarmlab.plugin import (
 from ..binpack import BinPack
 from ..least_allocated import LeastAllocated
 from ..spread import Spread, sort_keys
+from .model_gaps import find_independent
 from .objectives import BALANCE, DIGITS, LoadSquares, ObjectiveSettings
 from .search_phases import MOST_PAIRS
 
@@ -80,33 +81,50 @@ def _place_group(group: Group, view: ClusterView) -> Placement | None:
 def _place_largest_first(groups: Sequence[Group], view: ClusterView) -> Plan | None:
     """Return a plan in which small tasks even out the large ones; None if the order of the groups may matter.
 
-    It needs no branches of the view, which take most of the time of a large batch.
+    Groups with rules are placed first, in their order. Only they need branches of the view, which take most of the
+    time of a large batch.
     """
-    if len(groups) < 2 or not 0 < len(groups) * len(view.nodes) <= MOST_PAIRS or not view.are_independent(groups):
+    if len(groups) < 2 or not 0 < len(groups) * len(view.nodes) <= MOST_PAIRS:
         return None
-    nodes, placements = view.nodes, {}
-    squares = LoadSquares.of_balance(groups, [group.count for group in groups], view)
+    independent = find_independent(groups, view)
+    plain, with_rules = [], []
+    for group in groups:
+        if group.id not in independent or group.preferences or np.count_nonzero(recent_failures(group, view)):
+            with_rules.append(group)
+        else:
+            plain.append(group)
+    if not plain:
+        return None
+    first = place_in_turn(with_rules, view, _place_group)
+    placements = [*first.placements, *_place_plain(plain, view, view.after(first))]
+    if sum(each.total for each in placements) < sum(group.count for group in groups):
+        return None  # Older and more important groups must come first.
+    by_group = {each.group: each for each in placements}
+    return Plan(tuple(by_group[group.id] for group in groups if group.id in by_group))
+
+
+def _place_plain(groups: Sequence[Group], view: ClusterView, branch: ClusterView) -> Iterator[Placement]:
+    """Yield placements of groups without rules on a `branch` of the view, the largest tasks first."""
+    nodes = branch.nodes
+    squares = LoadSquares.of_balance(groups, [group.count for group in groups], branch)
     sizes = (squares.loads**2 * squares.weights.sum(axis=1, keepdims=True)).sum(axis=0).round(DIGITS)
-    free, tasks = np.array([nodes.cpu_free, nodes.memory_free]), nodes.tasks.astype(np.int64)
+    cpu, memory, tasks = nodes.cpu_free.copy(), nodes.memory_free.copy(), nodes.tasks.astype(np.int64)
     for at in np.argsort(-sizes, kind="stable").tolist():
-        group = groups[at]
-        if group.preferences or np.count_nonzero(recent_failures(group, view)):
-            return None
-        needs = group.reservation.nano_cpus, group.reservation.memory_bytes
-        own, capacity = nodes.tasks_of(group.service), view.capacity(group)
-        for left, need in zip(free, needs, strict=True):
-            if need and left[left.argmin()] < need * group.count:  # The division is slow, and seldom needed.
-                capacity = np.minimum(capacity, np.maximum(left, 0) // need)
-        if capacity.sum() < group.count:  # Older and more important groups must come first.
-            return None
-        loads = squares.loads[:, at, None]
-        rise = find_last_rise(LoadSquares(squares.base, squares.weights, loads), group, own, capacity)
-        counts = level(own, capacity, group.count, (rise, tasks - own))
-        placements[at] = Placement.of(group.id, counts)
-        squares.base[:] += loads * counts
-        free -= np.multiply.outer(needs, counts)
-        tasks += counts
-    return Plan(tuple(placements[at] for at in range(len(groups))))
+        group, loads = groups[at], squares.loads[:, at]
+        resources = (cpu, group.reservation.nano_cpus), (memory, group.reservation.memory_bytes)
+        own, capacity = view.nodes.tasks_of(group.service), view.capacity(group)
+        for free, need in resources:
+            if need and free.item(free.argmin()) < need * group.count:  # The division is slow, and seldom needed.
+                capacity = np.minimum(capacity, np.maximum(free, 0) // need)
+        rise = find_last_rise(LoadSquares(squares.base, squares.weights, loads[:, None]), group, own, capacity)
+        placement = Placement.of(group.id, level(own, capacity, group.count, (rise, tasks - own)))
+        for node, count in zip(placement.nodes.tolist(), placement.counts.tolist(), strict=True):
+            for row in range(len(loads)):
+                squares.base[row, node] += loads.item(row) * count
+            for free, need in resources:
+                free[node] -= need * count
+            tasks[node] += count
+        yield placement
 
 
 class GreedyPack(BinPack):

@@ -1,5 +1,6 @@
 """Finds the parts of a batch that neither the solver nor the search has a model of. No plan is proven with them."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from swarmlab.plugin import ClusterView, Floats, Group, Plan
@@ -7,6 +8,19 @@ from swarmlab.plugin import ClusterView, Floats, Group, Plan
 from .objectives import read_scores
 
 CHANGING_SCORES = "scores that change with each task"
+
+
+def find_independent(groups: Sequence[Group], view: ClusterView) -> set[str]:
+    """Return the ids of the groups that compete with the rest of the batch only for CPU and memory."""
+    if view.are_independent(groups):
+        return {group.id for group in groups}
+    counts = Counter(group.service for group in groups if group.service)
+    linked = {service for service, count in counts.items() if count > 1}
+    for group in groups:
+        for resolved in view.binding_terms(group):
+            for term in (resolved, *resolved.choices):
+                linked.update(term.aims)
+    return {group.id for group in groups if group.service not in linked and view.are_independent([group])}
 
 
 def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> Iterator[str]:
@@ -25,7 +39,8 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
         if any(last.get(aim, 0) > at for one in choices for aim in one.aims):
             yield "affinity to tasks that are placed later"
             break
-    if len(groups) > 1 and start.placements and not view.are_independent(groups):
+    # If a plugin limits the capacity, no group is independent.
+    if len(groups) > 1 and start.placements and not any(view.are_independent([group]) for group in groups):
         after = view.after(start)
         for group in groups:
             limits = zip(view.domain_limits(group), after.domain_limits(group), strict=False)
@@ -43,5 +58,7 @@ def has_changing_scores(
     scored = [at for at, group in enumerate(groups) if any(part.plugin != by for part in view.score_parts(group))]
     if not scored or len(groups) == 1 == groups[0].count:
         return False
-    after = view.after(start)
+    # These groups change no score, and a branch for each is slow.
+    unrelated = find_independent(groups, view) - {groups[at].id for at in scored}
+    after = view.after(Plan(tuple(each for each in start.placements if each.group not in unrelated)))
     return any((read_scores(groups[at], after, by) != scores[at]).any() for at in scored)

@@ -2,6 +2,7 @@
 
 import operator
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -104,26 +105,26 @@ class LoadSquares(NamedTuple):
     ) -> "LoadSquares":
         """Return `of_tasks`, but with tasks and nodes weighted by size. The mean task includes `counts` new ones."""
         nodes, memory = view.nodes, MemoryLoad(view, measures=False)
-        tasks = int(nodes.tasks.sum()) + sum(counts)
-        resources = (
-            (nodes.cpu_total, nodes.cpu_total - nodes.cpu_free, [group.reservation.nano_cpus for group in groups]),
-            (memory.size, memory.used, [memory.of_task(group) for group in groups]),
-        )
-        base, weights, loads = np.zeros((2, len(nodes))), np.zeros((2, len(nodes))), np.zeros((2, len(groups)))
-        rows = 0
-        for sizes, used, needs in resources:
-            total = float(used.sum()) + sum(map(operator.mul, needs, counts))
-            if total > 0 and len(nodes):
-                base[rows], loads[rows] = used, needs
-                np.divide(sizes.sum() / len(nodes), sizes, out=weights[rows], where=sizes > 0)
-                weights[rows] /= (total / max(tasks, 1)) ** 2
-                rows += 1
+        needs = [group.reservation.nano_cpus for group in groups], [memory.of_task(group) for group in groups]
+        base = np.array([nodes.cpu_total - nodes.cpu_free, memory.used], np.float64)
+        weights = _invert_sizes(np.array([nodes.cpu_total, memory.size], np.float64).tobytes())
+        loads = np.array(needs, np.float64)
+        tasks = max(int(nodes.tasks.sum()) + sum(counts), 1)
+        mean_tasks = {}
+        for row, used in enumerate(base.sum(axis=1).tolist()):
+            if (total := used + sum(map(operator.mul, needs[row], counts))) > 0:
+                mean_tasks[row] = total / tasks
+        rows = list(mean_tasks)
+        divisors = np.array([len(rows) * mean**2 for mean in mean_tasks.values()])[:, None]
+        if len(rows) < 2:
+            return cls(base[rows], weights[rows] / divisors, loads[rows])
+        weights = weights / divisors
         needs_memory = any(
             count and group.reservation.memory_bytes for group, count in zip(groups, counts, strict=True)
         )
-        if rows == 2 and not (is_legacy or needs_memory or (nodes.memory_free < nodes.memory_total).any()):
-            return cls(base, weights * [[1 - ASSUMED_WEIGHT], [ASSUMED_WEIGHT]], loads)
-        return cls(base[:rows], weights[:rows] / rows, loads[:rows])
+        if not (is_legacy or needs_memory or (nodes.memory_free < nodes.memory_total).any()):
+            weights *= [[2 * (1 - ASSUMED_WEIGHT)], [2 * ASSUMED_WEIGHT]]
+        return cls(base, weights, loads)
 
     def find_costs(self, nodes: Ints, added: Floats) -> Floats:
         """Return the cost of each of these nodes with an additional load."""
@@ -144,6 +145,15 @@ class LoadSquares(NamedTuple):
             demand = np.sort(loads.repeat(most))[:placed].sum() - room[~counted].sum()
             bound += _fill_evenly(base[counted], weights[counted], room[counted], demand)
         return bound
+
+
+@lru_cache(maxsize=1)
+def _invert_sizes(packed: bytes) -> Floats:
+    """Return mean node / node for two rows of sizes; 0 for a size of 0. Each group of a batch needs the same."""
+    sizes = np.frombuffer(packed).reshape(2, -1)
+    means = sizes.sum(axis=1, keepdims=True) / max(sizes.shape[1], 1)
+    inverse: Floats = np.divide(means, sizes, out=np.zeros_like(sizes), where=sizes > 0)
+    return inverse
 
 
 def _fill_evenly(base: Floats, weights: Floats, room: Floats, demand: float) -> float:

@@ -41,7 +41,7 @@ class SearchGoals:
         self.names = {_OBJECTIVE: objective.name, _LEVEL: UNEVENNESS}
         self.constants = dict.fromkeys((problem.TIES, _OBJECTIVE, _LEVEL), 0.0)
         #: Whether scores or weighted terms apply to each group.
-        self.is_weighted = np.array([each.any() for each in objective.scores])
+        self.is_weighted = np.array([np.count_nonzero(each) > 0 for each in objective.scores])
         if self.is_weighted.any():
             problem.linear[_OBJECTIVE] = -np.array(objective.scores).T
         for at, _, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
@@ -85,8 +85,8 @@ class SearchGoals:
             if len(among) > 1:
                 problem.rules.append(DomainRule("square", None, [], among, 0, own, tier))
                 continue
-            factors[among] = 1.0
-            if own.any():
+            factors[among[0]] = 1.0
+            if np.count_nonzero(own):
                 problem.linear.setdefault(tier, np.zeros(problem.limit.shape))[:, among[0]] += 2 * own
                 self.constants[tier] += int(own @ own)
 

@@ -21,7 +21,7 @@ def solve_without_search(
         return None
     if any(view.binding_terms(group) or view.domain_limits(group) for group in groups):
         return None
-    group, *others = [group for group in groups if view.capacity(group).any()] or groups[:1]
+    group, *others = [group for group in groups if np.count_nonzero(view.capacity(group))] or groups[:1]
     if (
         others
         or group.preferences

@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     PluginError,
     Proof,
     Scores,
+    SearchProblem,
     Strategy,
 )
 
@@ -297,9 +298,8 @@ class Optimal(Strategy):
         if changes:
             gaps += (CHANGING_SCORES,)
         is_whole, query = settings.is_for_solver and not holds, None
-        find_room = view.capacity if view.are_independent(groups) else view.node_capacity  # The first is cached.
-        rooms = [(group.count, find_room(group)) for group in groups]
-        fewest_cells = sum(min(count, int((room > 0).sum())) for count, room in rooms)
+        rooms = [(group.count, SearchProblem.find_limit(group, view)) for group in groups]
+        fewest_cells = sum(min(count, int(np.count_nonzero(room))) for count, room in rooms)
         most_cells = min(self._cells, FEW_CELLS) if view.is_estimate else self._cells
         if len(groups) <= GROUPS and fewest_cells <= most_cells:
             problem = BatchProblem(groups, view, objective, is_whole=is_whole)

@@ -16,10 +16,10 @@ class MemoryLoad:
     def __init__(self, view: ClusterView, *, measures: bool = True) -> None:
         self._view = view
         total = view.nodes.memory_total.astype(np.float64)
-        known = total[total > 0]
-        mean = float(known.sum()) / len(known) if len(known) else 1 / UNKNOWN_SHARE
+        known = int(np.count_nonzero(total))
+        mean = float(total.sum()) / known if known else 1 / UNKNOWN_SHARE
         #: Memory of each node. One that reports none counts as a mean one.
-        self.size: Floats = total if len(known) == len(total) else np.where(total > 0, total, mean)
+        self.size: Floats = total if known == len(total) else np.where(total > 0, total, mean)
         #: A whole number, so that sums do not depend on their order.
         self._unknown = float(max(1, int(mean * UNKNOWN_SHARE)))
         #: Whether a plugin has samples of any node.

@@ -54,6 +54,9 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     columns = key if isinstance(key, tuple) else (key,)
     if count <= 0 or not len(counts):
         return counts
+    if count == 1 and (node := first_node(capacity, (height, *columns))) is not None:
+        counts[node] = 1
+        return counts
     with_room = capacity > 0
     bottom = with_room & (height == height[height.argmin()])
     at_bottom = np.count_nonzero(bottom)

@@ -104,11 +104,14 @@ class SearchProblem:
         Groups with other hard terms are frozen: ranked choices, and affinity to their own service. `in_order`: tasks
         count for the affinity of later groups only, as in a plan of placements.
         """
-        if view.are_independent(groups):  # They have no rules, and `capacity` is cached.
-            return cls.of_resources(groups, view.nodes, [view.capacity(group) for group in groups])
-        problem = cls.of_resources(groups, view.nodes, [view.node_capacity(group) for group in groups])
+        problem = cls.of_resources(groups, view.nodes, [cls.find_limit(group, view) for group in groups])
         problem.add_hard_rules(view, in_order=in_order)
         return problem
+
+    @staticmethod
+    def find_limit(group: Group, view: ClusterView) -> Ints:
+        """Return `view.node_capacity(group)`, from the cache of `view.capacity` if both are the same."""
+        return view.capacity(group) if view.are_independent([group]) else view.node_capacity(group)
 
     def add_hard_rules(self, view: ClusterView, *, in_order: bool = False, is_running: bool = False) -> None:
         """Add the limits and hard terms on a view without the tasks. `is_running`: other tasks may depend on them."""

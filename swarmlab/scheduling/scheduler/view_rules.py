@@ -271,7 +271,7 @@ class PlacementRules(StoreReads):
             return False
         for group in groups:
             has_other_resources = group.host_ports or group.reservation.generic or group.reservation.devices
-            if has_other_resources or group.job or self.binding_terms(group):
+            if has_other_resources or group.job or group.id in root.followers or self.binding_terms(group):
                 return False
         services = [group.service for group in groups if group.service]
         return len(set(services)) == len(services)

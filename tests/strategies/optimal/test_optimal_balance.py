@@ -1,6 +1,7 @@
 """Plans of `optimal` on unequal nodes."""
 
 import pytest
+from swarmlab_strategies.optimal.model_gaps import find_independent
 from swarmlab_strategies.optimal.solver_process import Solver
 
 from swarmlab.plugin import Host
@@ -88,3 +89,19 @@ def test_the_solver_gets_a_larger_batch_only_for_earlier_goals(preferences, call
 def test_regret_is_measured_by_the_own_objective():
     hosts = Host.load("optimal"), Host.load("optimal", parameters={"objective": "load"}), Host.load("binpack")
     assert [choose_objective(host.strategy) for host in hosts] == ["balance", "load", "pack"]
+
+
+def test_only_groups_with_rules_and_their_partners_depend_on_others():
+    labels = {"swarmlab.affinity.near": "service==first else service==second"}
+    services = [a_service(name, 1) for name in ("plain", "first", "second", "twice")]
+    services += [a_service("port", 1, port=80), a_service("follower", 1, labels=labels)]
+    view = SchedulerHarness(NODES, services, host=Host.load("optimal", ["affinity"])).seen()
+    groups = [view.group_of(each.id) for each in services]
+    assert find_independent([*groups, view.group_of("twice")], view) == {groups[0].id}
+
+
+def test_the_greedy_plan_evens_out_the_groups_with_rules():
+    services = [a_service(f"s{at}", 1, cpus=1) for at in range(8)]
+    harness = deploy([*services, a_service("a", 1, cpus=1, port=80), a_service("b", 1, cpus=1, port=80)], effort=1e-9)
+    assert harness.on() == {"n0": 2, "n1": 8}
+    assert harness.task("a.01").node_id != harness.task("b.01").node_id
