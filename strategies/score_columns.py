@@ -7,6 +7,8 @@ from swarmlab.plugin import (
     ClusterView,
     Floats,
     Group,
+    Ints,
+    NodeTable,
     PluginError,
     Scores,
     resource_columns,  # noqa: F401 - Copies of the strategies of release 0.5 import it from here.
@@ -55,3 +57,18 @@ def build_scores(values: Floats, group: Group, view: ClusterView, steps: Floats 
     if np.count_nonzero(failures):
         eased[failures >= FAILURES] = 0.0
     return Scores(eased)
+
+
+def count_unneeded_kinds(group: Group, nodes: NodeTable) -> Ints:
+    """Return each node's number of generic resources and devices that the group does not request.
+
+    Tasks that take the CPUs and memory of such a node strand these resources.
+    """
+    requested = set(group.reservation.generic)
+    for family in group.reservation.devices:
+        requested.update(nodes.device_families.get(family, ()))
+    counts = np.zeros(len(nodes), np.int64)
+    for kind in nodes.generic_kinds:
+        if kind not in requested:
+            counts += nodes.generic_total(kind) > 0
+    return counts

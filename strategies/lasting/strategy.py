@@ -30,7 +30,7 @@ from swarmlab.plugin import (
 
 from ..best_fit import BestFit
 from ..rebalance.strategy import Rebalance
-from ..score_columns import build_scores
+from ..score_columns import build_scores, count_unneeded_kinds
 from .lifetimes import HORIZON, ForecastCache, LifetimeForecast, expected_seconds, size_of
 
 PRINCIPLE = "fill what stays in use, let the rest run empty"
@@ -38,6 +38,8 @@ PRINCIPLE = "fill what stays in use, let the rest run empty"
 MOST_MOVES = 4
 #: Scale of scores that are below those of all other nodes without failures.
 LAST_SCORE = 1e-10
+#: Nodes with this share of the largest size count as equally large. Equal machines report slightly different memory.
+SAME_SIZE = 0.95
 
 
 class Lasting(Strategy):
@@ -70,7 +72,7 @@ class Lasting(Strategy):
         """Return the scores for the first tasks of the group. Tasks that a branch has added count as equal ones."""
         forecast = self._forecasts.of(view)
         if not forecast.is_informative(group):
-            return self._open_largest(self._best_fit.score(group, nodes, view), nodes)
+            return self._open_largest(self._best_fit.score(group, nodes, view), group, nodes)
         running = forecast.running_of(group)
         alone = _share_alone(running, forecast.empty, (nodes.tasks > forecast.counts)[:, None] * running)
         return self._to_scores(alone, view.capacity(group), group, view)
@@ -140,18 +142,19 @@ class Lasting(Strategy):
             for _, total, free, need in resource_columns(group, view.nodes, every_device=True)
         ]
         cost = np.minimum(alone, 1) / taken + self._fit * sum(free) / len(free)
-        return self._open_largest(build_scores(1 - cost / (1 + self._fit), group, view), view.nodes)
+        return self._open_largest(build_scores(1 - cost / (1 + self._fit), group, view), group, view.nodes)
 
-    def _open_largest(self, scores: Scores, nodes: NodeTable) -> Scores:
+    def _open_largest(self, scores: Scores, group: Group, nodes: NodeTable) -> Scores:
         """Return the scores with smaller empty nodes last. They fit a task best, but leave no room for later ones."""
-        sizes = nodes.cpu_total / nodes.cpu_total.max(initial=1) + nodes.memory_total / nodes.memory_total.max(
-            initial=1
-        )
-        is_smaller = sizes < sizes.max(initial=0)
-        if self._is_legacy or not is_smaller.any():
+        if self._is_legacy or not len(nodes):
             return scores
-        last = np.minimum(scores.values, LAST_SCORE * sizes)
-        return Scores(np.where(is_smaller & (nodes.guests == 0), last, scores.values))
+        unneeded = count_unneeded_kinds(group, nodes)
+        sizes = _measure_sizes(group, nodes)
+        is_special = unneeded > unneeded.min()
+        is_smaller = sizes < SAME_SIZE * sizes[~is_special].max()
+        is_last = (is_smaller | is_special) & (nodes.guests == 0)
+        last = np.minimum(scores.values, LAST_SCORE * np.where(is_special, sizes, 1 + sizes))
+        return Scores(np.where(is_last, last, scores.values))
 
     def _other_scores(self, group: Group, view: ClusterView) -> Floats:
         """Return the weighted scores of plugins and affinity terms."""
@@ -171,6 +174,14 @@ class Lasting(Strategy):
         if self._forecasts.of(view).is_informative(group):
             return PRINCIPLE
         return f"run times tell nothing so far, so it places as best-fit; otherwise: {PRINCIPLE}"
+
+
+def _measure_sizes(group: Group, nodes: NodeTable) -> Floats:
+    """Return how many of the group's tasks each node holds when empty, as a share of the most."""
+    tasks = [total / need for _, total, _, need in resource_columns(group, nodes) if need]
+    sizes = np.min(tasks, axis=0) if tasks else nodes.memory_total
+    shares: Floats = sizes / sizes.max(initial=1)
+    return shares
 
 
 def _room_for(group: Group, nodes: NodeTable, count: int) -> Ints:

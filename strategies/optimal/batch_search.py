@@ -155,5 +155,7 @@ class BatchSearch:
         elif self._objective.settings.is_fractional or (is_plain and self._objective.name == "spread"):
             if placed not in self._bounds:
                 self._bounds[placed] = self._objective.find_bounds(problem.limit, placed)
-            bounds = [*map(self._bounds[placed].get, self._names, bounds)]
+            for at, name in enumerate(self._names):
+                if name in self._bounds[placed]:
+                    bounds[at] = self._bounds[placed][name]
         return [*map(check_bound, bounds, self._to_values(values))]

@@ -27,6 +27,7 @@ from swarmlab.plugin import (
 
 from ..binpack import BinPack
 from ..least_allocated import LeastAllocated
+from ..score_columns import count_unneeded_kinds
 from ..spread import Spread, sort_keys
 from .model_gaps import find_independent
 from .objectives import BALANCE, DIGITS, LoadSquares, ObjectiveSettings
@@ -132,7 +133,7 @@ class GreedyPack(BinPack):
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         # For `binpack`, a small empty node can be fuller than a large one in use.
-        return Scores(super().score(group, nodes, view).values * (nodes.guests > 0))
+        return Scores(np.where(nodes.guests > 0, super().score(group, nodes, view).values, 0.0))
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         return place_in_turn(groups, view, lambda group, view: fill_nodes(group, view, self.order(group, view)))
@@ -144,7 +145,9 @@ class GreedyPack(BinPack):
             if demand := float((total - free).sum()) + need * group.count:
                 usable.append(free / demand)
         size = np.min(usable, axis=0).round(DIGITS) if usable else view.nodes.memory_free
-        return *super().order(group, view), -size * (view.nodes.guests == 0)
+        is_empty = view.nodes.guests == 0
+        unneeded = count_unneeded_kinds(group, view.nodes)
+        return *super().order(group, view), np.where(is_empty, unneeded, 0), np.where(is_empty, -size, 0)
 
     def rank(self, group: Group, view: ClusterView) -> Ints:
         return rank_nodes(self.order(group, view))

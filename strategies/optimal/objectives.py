@@ -23,7 +23,7 @@ OBJECTIVES = {
     "pack": "nodes in use",
     "load": "sum over nodes, cpu and memory of (reserved thousandths of the node)^2 x node / mean node",
 }
-#: Weight of the assumed memory in `BALANCE` if tasks reserve only CPU. It spreads those that reserve nothing.
+#: Weight of memory in `BALANCE` if all of it is assumed, which spreads tasks that reserve nothing. If none is, 1 / 2.
 ASSUMED_WEIGHT = 1 / 16
 #: Decimal places of a value that count. The others depend on the order of the calculation.
 DIGITS = 9
@@ -110,21 +110,17 @@ class LoadSquares(NamedTuple):
         weights = _invert_sizes(np.array([nodes.cpu_total, memory.size], np.float64).tobytes())
         loads = np.array(needs, np.float64)
         tasks = max(int(nodes.tasks.sum()) + sum(counts), 1)
-        mean_tasks = {}
-        for row, used in enumerate(base.sum(axis=1).tolist()):
-            if (total := used + sum(map(operator.mul, needs[row], counts))) > 0:
-                mean_tasks[row] = total / tasks
-        rows = list(mean_tasks)
-        divisors = np.array([len(rows) * mean**2 for mean in mean_tasks.values()])[:, None]
-        if len(rows) < 2:
-            return cls(base[rows], weights[rows] / divisors, loads[rows])
-        weights = weights / divisors
-        needs_memory = any(
-            count and group.reservation.memory_bytes for group, count in zip(groups, counts, strict=True)
-        )
-        if not (is_legacy or needs_memory or (nodes.memory_free < nodes.memory_total).any()):
-            weights *= [[2 * (1 - ASSUMED_WEIGHT)], [2 * ASSUMED_WEIGHT]]
-        return cls(base, weights, loads)
+        all_cpu, all_memory = base.sum(axis=1).tolist()
+        all_cpu += sum(map(operator.mul, needs[0], counts))
+        all_memory += sum(map(operator.mul, needs[1], counts))
+        if not (all_cpu and all_memory):
+            totals = np.array([all_cpu, all_memory])
+            rows = totals > 0
+            return cls(base[rows], weights[rows] / (totals[rows, None] / tasks) ** 2, loads[rows])
+        assumed = 0.0 if is_legacy else memory.sum_assumed(groups, counts) / all_memory
+        memory_weight = assumed * ASSUMED_WEIGHT + (1 - assumed) / 2
+        divisors = np.array([(all_cpu / tasks) ** 2 / (1 - memory_weight), (all_memory / tasks) ** 2 / memory_weight])
+        return cls(base, weights / divisors[:, None], loads)
 
     def find_costs(self, nodes: Ints, added: Floats) -> Floats:
         """Return the cost of each of these nodes with an additional load."""

@@ -108,7 +108,8 @@ class Optimal(Strategy):
         seed: Seed of the search.
         wait: Maximum seconds that new tasks in a live cluster stay pending before they get the best plan so far. With
             0, they are placed greedily.
-        legacy: Use `pack` and `load` as in releases up to 0.8. A replay of their recordings sets it.
+        legacy: Use `pack` and `load` as in releases up to 0.8, and `balance` as their `optimal-moves`, without the
+            solver. A replay of their recordings sets it.
     """
 
     name = "optimal"
@@ -160,6 +161,8 @@ class Optimal(Strategy):
         )
 
     def describe_placement(self, group: Group, view: ClusterView) -> str:
+        if self._choose_objective(view).is_fractional:
+            return "the load of a node is its reserved share of CPU and memory, not its number of tasks"
         if not (view.cost_plugins and len(view.nodes)):
             return ""
         costs, names = view.node_costs(view.node_contents()), view.nodes.hostnames

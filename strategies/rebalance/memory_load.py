@@ -1,5 +1,6 @@
 """The memory that tasks take on each node, from the best source that there is."""
 
+from collections.abc import Sequence
 from functools import cached_property
 
 import numpy as np
@@ -34,6 +35,14 @@ class MemoryLoad:
             return self._view.usage().memory_bytes.astype(np.float64)
         used: Floats = nodes.unreserved * self._unknown + (nodes.memory_total - nodes.memory_free)
         return used
+
+    def sum_assumed(self, groups: Sequence[Group], counts: Sequence[int]) -> float:
+        """Return the memory that is assumed for tasks without a reservation, with `counts` new ones of the groups."""
+        tasks = int(self._view.nodes.unreserved.sum())
+        for group, count in zip(groups, counts, strict=True):
+            if not group.reservation.memory_bytes:
+                tasks += count
+        return tasks * self._unknown
 
     def of_task(self, group: Group) -> float:
         """Return what one task of the group's service takes."""

@@ -45,8 +45,11 @@ class SmallBatch:
         squares = [(service, count**2) for (service, _), count in Counter(every).items() if self.pending[service]]
         goals["unevenness of services"] = sum(square for service, square in squares if service or not self.score)
         loads = [load for kind in (0, 1) if (load := self.measure_balance(every, kind)) is not None]
-        if len(loads) == 2 and not any(self.sizes[service][1] for service in self.counted):
-            loads = [fmean(loads, weights=(15, 1))]
+        if len(loads) == 2:
+            memory = [self.sizes[service][1] for service in self.counted]
+            assumed = memory.count(0) * int(fmean(size[1] for size in self.nodes) / 100)
+            weight = 1 / 16 + 7 / 16 * sum(memory) / (sum(memory) + assumed)
+            loads = [fmean(loads, weights=(1 - weight, weight))]
         return goals | {"balance": fmean(loads or [0]) + sum(square for _, square in squares) - scores}
 
     def sum_squares(self, tasks: Tasks, amounts: list[float], kind: int) -> float:

@@ -66,7 +66,7 @@ def test_the_whole_batch_is_placed_where_greedy_leaves_tasks_waiting(optimal: Ho
 def test_explain_shows_how_good_the_plan_was(optimal: Host) -> None:
     harness = four_nodes(optimal)
     summary = harness.scheduler.explain(harness.task("a.01").id, harness.view, harness.now).summary
-    assert summary.endswith(f"; the best plan: unplaced 0, greedy 2, bound 0, gap 0.0% ({ROUNDING})")
+    assert f"; the best plan: unplaced 0, greedy 2, bound 0, gap 0.0% ({ROUNDING})" in summary
 
 
 def test_pack_uses_the_fewest_nodes() -> None:
@@ -134,7 +134,7 @@ def test_a_batch_that_is_too_large_is_placed_greedily_at_once(monkeypatch: pytes
     assert (proof["outcome"], proof["bound"], proof["gap"]) == ("greedy", None, None)
     assert proof["why"] == "the batch has more than 2 pairs of a group and a node"
     summary = harness.scheduler.explain(harness.task("web.01").id, harness.view, harness.now).summary
-    assert summary.endswith("; the greedy plan: the batch has more than 2 pairs of a group and a node")
+    assert "; the greedy plan: the batch has more than 2 pairs of a group and a node" in summary
 
 
 def test_many_equal_nodes_are_one_class() -> None:

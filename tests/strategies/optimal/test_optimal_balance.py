@@ -11,9 +11,9 @@ from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, t
 NODES = [a_node("n0", cpus=4, memory=4096 * MIB), a_node("n1", cpus=16, memory=16384 * MIB)]
 
 
-def deploy(services, **parameters):
+def deploy(services, nodes=NODES, strategy="optimal", **parameters):
     tasks = [task for each in services for task in tasks_of(each, each.spec.replicated.replicas)]
-    return SchedulerHarness(NODES, services, tasks, host=Host.load("optimal", parameters=parameters, strict=True))
+    return SchedulerHarness(nodes, services, tasks, host=Host.load(strategy, parameters=parameters, strict=True))
 
 
 @pytest.mark.parametrize("size", [{}, {"cpus": 0.5}, {"memory": 100 * MIB}])
@@ -34,6 +34,7 @@ def test_explain_shows_the_gap_of_a_plan_that_was_not_improved():
     summary = harness.scheduler.explain(harness.task("s0.01").id, harness.view, harness.now).summary
     assert "the greedy plan: balance " in summary
     assert ", gap 0." in summary
+    assert "its reserved share of CPU and memory" in summary
 
 
 @pytest.mark.parametrize(
@@ -105,3 +106,32 @@ def test_the_greedy_plan_evens_out_the_groups_with_rules():
     harness = deploy([*services, a_service("a", 1, cpus=1, port=80), a_service("b", 1, cpus=1, port=80)], effort=1e-9)
     assert harness.on() == {"n0": 2, "n1": 8}
     assert harness.task("a.01").node_id != harness.task("b.01").node_id
+
+
+@pytest.mark.parametrize("memory", [0, 4 * MIB])
+def test_a_tiny_memory_reservation_leaves_the_cpus_balanced(memory):
+    nodes = [a_node("n0", cpus=4, memory=65536 * MIB), NODES[1]]
+    services = [a_service(f"s{at}", 1, cpus=0.25) for at in range(30)]
+    assert deploy([*services, a_service("m", 1, cpus=0.25, memory=memory)], nodes).on() == {"n0": 7, "n1": 24}
+
+
+PACKING = [{"strategy": "lasting"}, {"objective": "pack"}]
+
+
+@pytest.mark.parametrize("choice", PACKING)
+@pytest.mark.parametrize("generic", ["gpu=8", "gpu_0=1000"])
+@pytest.mark.parametrize(("constraints", "node"), [([], "n1"), (["node.id!=n1"], "n0")])
+def test_packing_opens_a_gpu_node_last(choice, generic, constraints, node):
+    nodes = [*NODES, a_node("gpu", cpus=64, memory=65536 * MIB, generic=generic)]
+    assert deploy([a_service("web", 1, cpus=1, constraints=constraints)], nodes, **choice).on()[node] == 1
+
+
+@pytest.mark.parametrize("choice", PACKING)
+def test_the_largest_node_is_that_for_the_needs_of_the_tasks(choice):
+    nodes = [a_node("n0", cpus=8, memory=131072 * MIB), NODES[1]]
+    assert deploy([a_service("web", 2, cpus=1, memory=256 * MIB)], nodes, **choice).on()["n1"] == 2
+
+
+def test_lasting_treats_nearly_equal_nodes_as_equal():
+    nodes = [a_node("n0", cpus=16, memory=16383 * MIB), NODES[1]]
+    assert deploy([a_service("web", 1, memory=8192 * MIB)], nodes, "lasting").on()["n0"] == 1
