@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 from msgspec import field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.process.message_socket import encode_message, pop_message
@@ -71,6 +72,10 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
             collects_usage=host.usage_history is not None,
             origins={info.name: f"{info.origin}, API {info.api}" for info in host.list_plugins() if info.name in used},
         )
+
+    def with_current_defaults(self) -> "PluginHostConfig":
+        """Return the configuration for a strategy that the user names, which is today's even with an old recording."""
+        return replace(self, defaults=CURRENT_DEFAULTS)
 
     def host(self) -> Host:
         """Load a host with this configuration, but without observers and deadlines.

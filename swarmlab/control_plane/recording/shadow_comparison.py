@@ -58,12 +58,12 @@ class ShadowComparison:
         yield from failed
 
     def _create_hosts(self, start: SnapshotStart) -> Mapping[str, Host]:
-        live = start.cast.host()
+        live = start.cast.with_current_defaults().host()
         found = {}
         for text in self._strategies:
             choice = parse_choice(text)
             found[text] = live.clone(choice.name, choice.parameters)
-        if self._regret_every and self._reference_strategy is None:
+        if self._regret_every:
             try:
                 aim = choose_objective(live.strategy)
                 self._reference_strategy = Host.load(REFERENCE_STRATEGY, parameters={"objective": aim}).strategy

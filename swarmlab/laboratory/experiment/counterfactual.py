@@ -9,7 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.recording.frames import CURRENT_DEFAULTS, AnyFrame, PluginHostConfig, UsageFrame
+from swarmlab.control_plane.recording.frames import AnyFrame, PluginHostConfig, UsageFrame
 from swarmlab.control_plane.recording.history import RecordedHistory
 from swarmlab.control_plane.virtual.mirrored_moves import repeat_settings
 from swarmlab.control_plane.virtual.simulated_pods import repeat_pod
@@ -94,8 +94,8 @@ def compute_counterfactual(
 
 
 def _load_other(config: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
-    if strategy:  # The user asks about the strategy of today, also with an old recording.
-        config = replace(config, defaults=CURRENT_DEFAULTS)
+    if strategy:
+        config = config.with_current_defaults()
     if not queue:
         return config.host().clone(strategy, parameters)
     before = tuple(f"{hook.plugin}." for hook in live.hooks.queues)

@@ -75,7 +75,7 @@ def test_what_was_expected_and_did_not_hold_is_an_error(tmp_path: Path, capsys: 
         (["--scenario", SCENARIO, "--strategy", "spred"], Exit.NOT_FOUND, "did you mean spread?"),
         (["--scenario", SCENARIO, "--log", "/no/such/log"], Exit.STATE, "/no/such/log: its directory does not exist"),
         (["--scenario", SCENARIO, "--objective", "pack"], Exit.USAGE, "--objective needs --regret"),
-        (["--scenario", SCENARIO, "--regret", "--objective", "best"], Exit.INVALID, "wanted spread, pack, load"),
+        (["--scenario", SCENARIO, "--regret", "--objective", "best"], Exit.INVALID, "wanted balance, spread"),
         (["--scenario", SCENARIO, "--seed", "x"], Exit.USAGE, "--seed: 'x', wanted: a whole number >= 0"),
     ],
 )
@@ -133,3 +133,15 @@ def test_a_failed_seed_has_a_command_to_repeat_it(
 def test_how_a_soak_is_refused(words: list[str], code: Exit, message: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sim", "soak", *words]) == code
     assert message in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("needs_solver")
+@pytest.mark.parametrize(
+    ("flags", "has_regret"), [([], False), (["--set", "objective=pack"], False), (["--objective", "spread"], True)]
+)
+def test_the_regret_of_optimal_is_that_of_its_own_objective(flags, has_regret, capsys) -> None:
+    words = ["sim", "run", "services:count=5,replicas=1,cpu=1", "--cluster", "1x4cpu/4GiB+1x16cpu/16GiB"]
+    assert main([*words, "--strategy", "optimal", "--skip-estimates", "--regret", *flags]) == Exit.OK
+    line = next(line for line in capsys.readouterr().out.splitlines() if line.startswith("regret "))
+    assert (float(line.split()[1]) > 0) == has_regret

@@ -237,6 +237,15 @@ def test_recordings_of_release_0_8_replay_with_its_decisions(tmp_path: Path, str
     today = replace(start.cast, parameters=given)
     assert replay([replace(start, cast=today), *rest]).differences
     assert not replay([replace(start, cast=replace(today, defaults=1)), *rest]).differences
+    name = " ".join([strategy, *(f"{key}={value}" for key, value in given.items())])
+    results = []
+    for cast in (today, replace(today, defaults=1)):
+        shadow = ShadowComparison([name], lambda: 0.0)
+        results.append([each for frame in (replace(start, cast=cast), *rest) for each in shadow.process_frame(frame)])
+    assert results[0] == results[1] != [], "a shadow has today's defaults"
+    for frame in (replace(start, cast=replace(today, strategy="binpack", parameters={})), *rest):
+        list(shadow.process_frame(frame))
+    assert shadow._reference_strategy.aim == "pack", "the regret follows a new policy"
 
 
 @pytest.mark.usefixtures("needs_solver")

@@ -52,7 +52,9 @@ def run_arguments(parser: Parser) -> None:
         "--debug", "run your strategy and plugins in this process: breakpoint() works, errors have tracebacks"
     )
     parser.switch("--regret", "compare each plan with the optimum, which OR-Tools computes")
-    parser.value("--objective", "NAME", "with --regret: spread, balance, pack or load (default spread)")
+    parser.value(
+        "--objective", "NAME", "with --regret: spread, balance, pack or load (default spread, or that of optimal)"
+    )
     parser.value("--log", "FILE", "write the decision log to this file, one JSON object per line")
     parser.switch("--placement", "also print the final placement of each service, as --scenario does")
     parser.many(
