@@ -94,7 +94,7 @@ def test_a_rollback_keeps_the_replica_whose_successor_was_starting_elsewhere(cro
         ("--mount type=bind,src=/srv/conf,dst=/c", "1h", 1),
         ("", "1h", 1),
         ("--mount type=bind,src=/srv/conf,dst=/c --label swarmlab.return-to-data=true", "1s", 1),
-        ("--mount src=rows,dst=/c", "1s", 1),
+        ("--mount src=rows,dst=/c --mount type=bind,src=/srv/conf,dst=/d", "1s", 1),
     ],
 )
 def test_scaling_down_keeps_pinned_replicas_then_healthy_ones_then_the_balance(crowded, flags, start, nodes):

@@ -4,9 +4,11 @@ import json
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection import convergence
+from swarmlab.scheduling.facts.data_nodes import FOLLOWS_DOCKER
 
 pytestmark = pytest.mark.quick
 
@@ -287,3 +289,19 @@ def test_the_failure_of_an_earlier_version_is_no_crash_loop(swarm):
     cluster.type("service create --name db --restart-condition none --update-monitor 1m done")
     cluster.type(*(f"service update --image {image} db" for image in ("fails", "serves", "done")))
     assert cluster.service("db").update_status.state is api.UpdateState.PAUSED
+
+
+def test_a_model_of_docker_has_no_one_shot_service_and_no_job_that_follows_a_volume(crowded):
+    cluster = crowded(VOLUME)
+
+    def follow_docker(view, *_):
+        stored = view.cluster()
+        spec = replace(stored.spec, annotations=api.Annotations("default", {FOLLOWS_DOCKER: "true"}))
+        return api.Changes.atomic(api.Update(replace(stored, spec=spec))), None
+
+    cluster.in_server(lambda: cluster.cluster.request_with_retry(follow_docker))
+    cluster.model("once", "done", run="1s")
+    cluster.type("service create --name once --restart-condition none done", "service update --force once")
+    assert cluster.service("once").update_status.state is api.UpdateState.PAUSED
+    cluster.type(f"service create --name backup --mode replicated-job {VOLUME} tar")
+    assert [*cluster.running("backup")] in (["w2"], ["w3"])

@@ -73,7 +73,9 @@ def test_a_rollback_has_its_own_delays(cluster):
 def test_a_stuck_service_and_an_explicit_timeout_end_the_wait(cluster, line, limit):
     cluster.model("loop", "fails", start="1s", run="1ms", exit_code=1)
     cluster.model("loop", "hangs", prepare="1h")
-    cluster.type("service create --name web --replicas 4 v1")
+    cluster.type(
+        "service create --name web --replicas 4 v1", "service create --name unrelated --mode replicated-job v1"
+    )
     code, seconds = measure(cluster, line)
     assert code == 3
     assert limit <= seconds <= limit + 25

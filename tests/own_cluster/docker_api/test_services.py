@@ -432,7 +432,7 @@ async def test_newer_clients_get_the_fields_of_their_version(docker: DockerApi) 
 async def test_a_blocked_update_has_its_reason_in_the_message(docker: DockerApi) -> None:
     status = api.UpdateStatus(state=api.UpdateState.UPDATING, message="update in progress")
     web, node = replace(a_service("web"), update_status=status), a_node("w1")
-    docker.put(web, node, a_task(web, 1, node))
+    docker.put(web, node, a_task(web, 1, node), a_task(web, 1, None, api.TaskState.PENDING, id="undecided"))
     assert (await docker.get("/services/web"))["UpdateStatus"]["Message"] == "update in progress"
     docker.put(a_task(web, 1, None, api.TaskState.PENDING, id="new", err="no suitable node"))
     for shown in (await docker.get("/services/web"), *await docker.get("/services")):
