@@ -44,7 +44,8 @@ def draw_cluster(seed: int) -> tuple[list[dict], list[dict]]:
 def _count_when_quiet(plane: KubernetesPlane) -> Counter:
     before, since = None, time.monotonic()
     while time.monotonic() - since < _QUIET_SECONDS:
-        now = {pod["metadata"]["uid"]: pod["spec"].get("nodeName") for pod in plane.list("pods")}
+        pods = [pod for pod in plane.list("pods") if pod["metadata"]["namespace"] != "swarmlab"]
+        now = {pod["metadata"]["uid"]: pod["spec"].get("nodeName") for pod in pods}
         if now != before:
             before, since = now, time.monotonic()
         time.sleep(0.5)
@@ -64,7 +65,7 @@ def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dic
     predicted = {name: int(count) for name, count in re.findall(r"(n\d) (\d+)", re.search("at the end: .*", report)[0])}
     with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])) as attach:
         environment = attach.environment | {"PATH": f"{Path(sys.executable).parent}:{environment['PATH']}"}
-        loop = re.search(r"(?s)swarmlab rebalance pause.*resume --kube\n", report)[0]
+        loop = re.search(r"(?s)\( set -e.*resume --kube\n *\)\n", report)[0]
         subprocess.run(["sh", "-e"], input=loop, env=environment, text=True, check=True, stdout=subprocess.DEVNULL)
         found = _count_when_quiet(plane)
     print(f"  predicted {[*predicted.values()]}, got {[found[name] for name in predicted]}")

@@ -40,7 +40,7 @@ NOT_ALL_READY = "its Deployment does not have the wanted number of ready pods"
 NOT_ACTING = "this instance does not act: another one holds the Lease, or the API server does not answer"
 _NO_GATE = (
     "its pods are created without the scheduling gate, so a new one could not be sent to a node; to opt in, add "
-    f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment"
+    f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment, once the watchdog runs"
 )
 _NO_DEPLOYMENT = "its ReplicaSet belongs to no Deployment"
 _START_ANYWAY = (

@@ -46,16 +46,25 @@ _PROMETHEUS = (
 )
 _POD_QUERIES = f"Set {_SAMPLES}.service_cpu and {_SAMPLES}.service_memory to queries for one pod of each workload."
 _OPT_IN = (
-    f"Only pods that opt in are placed or moved. Once it runs, add 'schedulingGates: [{{name: {GATE}}}]' to their "
-    "templates, which starts a rollout."
+    "Only pods that opt in are placed or moved. First install the watchdog ('swarmlab help kubernetes'), or new pods "
+    f"stay pending whenever attach is down. Then add 'schedulingGates: [{{name: {GATE}}}]' to their templates, which "
+    "starts a rollout."
 )
 _WAITS_FOR_DATA = (
     "There, a replica with a local volume waits for a failed node. In the simulation it started on another one, as "
     "under Docker."
 )
 _ROLLOUTS = (
-    "Type the other lines while attach runs. The loop adds the scheduling gate to these Deployments, and so replaces "
-    "their pods once. Keep its order: a single replica stays where its rollout puts it."
+    "Paste the block while attach runs. It installs the watchdog, which opens gates while attach is down. Then it adds "
+    "the scheduling gate to these Deployments, and so replaces their pods once. Keep their order: a single replica "
+    "stays where its rollout puts it. The block stops at the first failure, and can be repeated. To undo it, see "
+    "'Uninstall' in 'swarmlab help kubernetes'."
+)
+_INSTALL_WATCHDOG = (
+    "examples=$(mktemp -d)",
+    'swarmlab demo examples "$examples"',
+    'kubectl apply -f "$examples/kubernetes/swarmlab.yml"',
+    "kubectl rollout status -n swarmlab deployment/swarmlab-watchdog --timeout 5m",
 )
 _NO_DEPLOYMENTS = (
     "The export lacks Deployments, so the prediction assumes that all have yet to opt in, and can do so safely. For "
@@ -281,7 +290,7 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
 
 
 def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, ...]:
-    """Return the lines of a shell loop that rolls out one Deployment after the other.
+    """Return the lines of a subshell that waits for the watchdog, and rolls out one Deployment after the other.
 
     `pauses`: no pod moves meanwhile, since that would change the nodes of the later rollouts.
     """
@@ -289,10 +298,11 @@ def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, .
     loop = (
         f"for d in {shlex.join(deployments)}; do",
         f"  kubectl patch {target} -p {shlex.quote(_GATE_PATCH)}",
-        f"  kubectl rollout status {target} || break",
+        f"  kubectl rollout status {target}",
         "done",
     )
-    return ("swarmlab rebalance pause --kube", *loop, "swarmlab rebalance resume --kube") if pauses else loop
+    rollouts = ("swarmlab rebalance pause --kube", *loop, "swarmlab rebalance resume --kube") if pauses else loop
+    return ("( set -e", *(f"  {line}" for line in (*_INSTALL_WATCHDOG, *rollouts)), ")")
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

@@ -4,6 +4,7 @@ import html
 import json
 import re
 import shlex
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,7 +22,7 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.advice import _describe_standstill, _find_winners
-from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
+from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, _write_opt_in, find_origin, write_commands
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run, RunResult
 from swarmlab.laboratory.traces.sources import open_trace
@@ -196,8 +197,8 @@ def test_each_report_ends_with_the_command():
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
-    lines = [line.removeprefix("    ") for line in done.lines[-8:-1]]
-    assert lines[:3] == [command, "swarmlab rebalance pause --kube", "for d in default/web; do"]
+    lines = [line.removeprefix("    ") for line in done.lines[-14:-1]]
+    assert lines[:2] == [command, "( set -e"]
     block = "\n".join(lines)
     assert parse(command).shared == [folder]
     assert f"````sh\n{block}\n````" in Path("report.markdown").read_text()
@@ -313,3 +314,11 @@ def test_a_standstill_is_explained_by_the_note_that_has_a_setting():
     held_back = MoveObstacles(standstill_notes=notes)
     run = RunResult(run=Run(workload="", strategy=""), metrics={"moves": 0}, log_sha256="", held_back=held_back)
     assert _describe_standstill(Arm(strategy="a"), [run]).endswith("--candidate-set rebalancer.allow=jobs helps.")
+
+
+@pytest.mark.parametrize(("failing", "patches"), [("nothing", 2), ("apply", 0), ("watchdog", 0), ("patch", 1)])
+def test_no_gate_is_added_after_a_failed_step(failing, patches):
+    fakes = f'swarmlab() {{ :; }}; mktemp() {{ :; }}; kubectl() {{ echo "$1"; case "$*" in *{failing}*) false; esac; }}'
+    script = "\n".join([fakes, *_write_opt_in(("shop/web", "shop/api"), pauses=True), "echo shell-lives"])
+    called = subprocess.check_output(["sh"], input=script, text=True).split()
+    assert (called.count("patch"), called[-1]) == (patches, "shell-lives")

@@ -154,6 +154,15 @@ def test_no_rollout_loses_data_or_stops_first(volume, rollout, opts_in):
     assert bool(list_opt_ins(open_trace("app.json"))) == opts_in
 
 
+@pytest.mark.parametrize(("priority", "has_operator"), [(2_000_000_000, False), (0, True)])
+def test_system_components_and_workloads_of_operators_do_not_opt_in(priority, has_operator):
+    pod, owner = to_pod("web-1", "a"), deployment("web")
+    pod["spec"]["priority"] = priority
+    owner["metadata"]["ownerReferences"] = [{"kind": "Installation", "name": "it", "controller": has_operator}]
+    write_inventory("app.json", to_node("a"), pod, owner)
+    assert not list_opt_ins(open_trace("app.json"))
+
+
 def test_a_deployment_with_the_gate_needs_no_rollout():
     write_inventory("app.json", to_node("a"), to_pod("web-1", "a"), deployment("web", gated=True))
     assert not list_opt_ins(open_trace("app.json"))

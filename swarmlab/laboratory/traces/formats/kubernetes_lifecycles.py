@@ -29,6 +29,8 @@ from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 
 _UNREACHABLE = Taint(key="node.kubernetes.io/unreachable", effect="NoExecute")
+#: That of the class system-cluster-critical. Users' classes are lower.
+_SYSTEM_PRIORITY = 2_000_000_000
 _ON_MANY_NODES = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
@@ -59,7 +61,10 @@ class LifecycleReader:
         is_outside = is_running and GATE not in gates and pod.spec.scheduler_name != SCHEDULER_NAME
         protection = self._find_protection(pod) if pod.owner.kind == "ReplicaSet" else ""
         # Beside Deployments, a ReplicaSet without one belongs to another controller.
-        can_roll_out = not owner.spec.paused if owner else not self._controllers.has_deployments
+        can_roll_out = not self._controllers.has_deployments
+        if owner:
+            has_operator = any(each.controller for each in owner.metadata.owner_references)
+            can_roll_out = not (owner.spec.paused or has_operator)
         opt_in = _find_opt_in(pod, kind) if is_outside and can_roll_out and not protection else ""
         return PodLifecycle(
             toleration_seconds=None if claims else _find_toleration_seconds(pod),
@@ -120,7 +125,9 @@ def _find_toleration_seconds(pod: Pod) -> int | None:
 def _find_opt_in(pod: Pod, kind: TaskKind) -> str:
     """Return `PodLifecycle.opt_in`; nothing if the mover would protect the pod, or the system owns it."""
     namespace, suffix = pod.metadata.namespace, f"-{pod.metadata.labels.get(TEMPLATE_HASH, '')}"
-    if pod.owner.kind != "ReplicaSet" or not pod.owner.name.endswith(suffix) or namespace == "kube-system":
+    if pod.owner.kind != "ReplicaSet" or not pod.owner.name.endswith(suffix):
+        return ""
+    if namespace == "kube-system" or pod.spec.priority >= _SYSTEM_PRIORITY:
         return ""
     has_data = kind.rules is not None and any(data.is_local for data in find_mounted_data(kind.rules.task))
     if MoveRules.OBJECTION in kind.labels or find_veto(pod) or (has_data and VOLUMES not in read_allowed(pod)):
