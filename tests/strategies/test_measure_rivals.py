@@ -1,9 +1,12 @@
 """Built-in strategies beside their strongest rivals, by the published metrics."""
 
+from types import SimpleNamespace
+
 import pytest
 from measure_rivals import CONTESTS, EQUAL, IMBALANCE, SERVICES, SIZES, UNEQUAL, format_rows, measure
 
 from swarmlab.cli.main import main
+from swarmlab.laboratory.ab.advice import _suggest_objectives
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("needs_solver")]
 SEEDS = (11, 12)
@@ -52,3 +55,11 @@ def test_a_report_names_the_objective_for_its_metric(flags, hint, capsys, monkey
     assert "optimal" in report
     assert hint in report
     assert ("minimizes the objective" in report) == bool(hint)
+
+
+@pytest.mark.parametrize(("ref", "hints"), [("", 1), ("v0.8.0", 0)])
+def test_an_arm_of_another_version_gets_no_hint(ref, hints):
+    arm = SimpleNamespace(strategy="optimal", label="optimal", parameters={}, ref=ref)
+    aim = SimpleNamespace(names=["nodes_used"])
+    comparison = SimpleNamespace(effects=(), aim=aim, candidate="new", verdict="worse", by_baseline=())
+    assert len(list(_suggest_objectives(comparison, {"new": arm}))) == hints

@@ -158,3 +158,4 @@ def test_a_plan_says_which_services_cannot_follow_the_goal():
     assert (plan.moves, plan.imbalance_after) == ((), 20)
     assert [each.service for each in plan.kept] == ["db", "encode"]
     assert "replica" in plan.kept[0].reason
+    assert not host.rebalance(SchedulerHarness(made, host=host).seen(), Trigger("schedule")).kept
