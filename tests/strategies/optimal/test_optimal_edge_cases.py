@@ -4,6 +4,9 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
+from swarmlab_strategies.optimal.greedy import GreedyBalance
+from swarmlab_strategies.optimal.objectives import BatchObjective, LoadSquares, ObjectiveSettings
 
 from swarmlab.plugin import FAILURES, Host, Refusals, Scores, TaskState, Trigger, hookimpl
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
@@ -73,3 +76,56 @@ def test_running_tasks_stay_on_a_node_with_failures():
     web, host = a_service("web", 4), Host.load("optimal-moves", strict=True)
     tasks = [a_task(f"t{at}", web, slot=at + 1, node=f"n{at % 2}", state=TaskState.RUNNING) for at in range(4)]
     assert not host.rebalance(SchedulerHarness(NODES, web, tasks, host=host).seen(), Trigger("manual")).moves
+
+
+def test_lasting_scores_a_cluster_without_nodes():
+    view = SchedulerHarness(a_service("web", 1), host=Host.load("lasting", strict=True)).seen()
+    assert not len(view.scores(view.group_of("web")))
+
+
+def test_two_versions_of_a_service_count_as_one_service():
+    host = load(objective="spread", cells=0)
+    view = SchedulerHarness(NODES, a_service("web", 4), host=host).seen()
+    old = view.group_of("web", 2)
+    new = view.register_group(replace(old, id="new"))
+    assert host.strategy.place([old, new], view).proof.value == 2 * (2**2 + 2**2)
+
+
+@pytest.mark.parametrize(("room", "bound"), [(6, 5**2 + 5**2), (3, 7**2 + 3**2)])
+def test_the_relaxation_levels_the_nodes_within_their_capacity(room, bound):
+    squares = LoadSquares(base=np.array([[4.0, 0.0]]), weights=np.ones((1, 2)), loads=np.ones((1, 1)))
+    assert squares.find_bound(np.array([[6], [room]]), np.array([6]), 6) == pytest.approx(bound)
+
+
+def test_the_greedy_plan_places_the_largest_task_first():
+    services = [a_service(f"s{at}", 1, cpus=cpus) for at, cpus in enumerate([1, 1, 2])]
+    view = SchedulerHarness(NODES, services).seen()
+    plan = GreedyBalance().place([view.group_of(each.id) for each in services], view)
+    assert [each.nodes.tolist() for each in plan.placements] == [[1], [1], [0]]
+
+
+def test_of_equal_loads_the_greedy_plan_chooses_fewer_other_tasks():
+    web, small = a_service("web", 3, memory=4 * MIB), a_service("small", 1, memory=MIB)
+    running = [a_task("own", web, node="n0"), a_task("large", node="n0", memory=2 * MIB)]
+    running += [a_task(f"t{at}", node="n1", memory=MIB) for at in range(2)]
+    view = SchedulerHarness(NODES, web, small, running).seen()
+    plan = GreedyBalance().place([view.group_of("web", 2), view.group_of("small")], view)
+    assert plan.placements[0].counts.tolist() == [1, 1]
+
+
+def test_a_single_group_improves_on_the_greedy_plan():
+    web, running = a_service("web", 2), [a_task(f"t{at}", node="n0") for at in range(4)]
+    assert SchedulerHarness(NODES, web, running, tasks_of(web, 2), host=load(objective="spread")).on()["n1"] == 2
+
+
+def test_the_mean_task_includes_one_whose_partner_is_pending():
+    services = [a_service("db", 1, cpus=1), a_service("web", 1, cpus=3, labels={"swarmlab.affinity.a": "service==db"})]
+    view = SchedulerHarness(NODES, services, host=Host.load("optimal", ["affinity"])).seen()
+    groups = [view.group_of("db"), view.group_of("web")]
+    objective = BatchObjective(ObjectiveSettings("balance"), groups, view, [np.zeros(2)] * 2)
+    assert objective.squares.weights.tolist() == LoadSquares.of_balance(groups, [1, 1], view).weights.tolist()
+
+
+def test_scores_that_change_do_not_pile_tasks_on_the_first_favorite():
+    plugin = SimpleNamespace(swarmlab_score=hookimpl(lambda nodes: Scores(nodes.cpu_free / 8e9, 500)))
+    assert deploy(load(plugin), [2] * 4, [a_node("n0", cpus=8), a_node("n1", cpus=7)]).on() == {"n0": 2, "n1": 2}
