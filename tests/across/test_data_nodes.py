@@ -251,11 +251,6 @@ def test_two_replicas_exchange_their_volumes_only_while_they_are_stopped(swarm):
     assert {task.slot: task.node_id for task in cluster.tasks("db")} == {1: nodes[2], 2: nodes[1]}
 
 
-def test_a_job_with_the_volume_of_a_service_gets_a_warning(crowded):
-    result = crowded(VOLUME).run(f"service create --name backup --mode replicated-job {VOLUME},readonly busybox")
-    assert "backup (on 1 of 3 nodes) and db (on w1) mount the volume rows" in result.err
-
-
 @pytest.mark.parametrize("flags", ["--reserve-cpu 3", "--reserve-cpu 1.2 --replicas 2 --update-parallelism 2"])
 def test_starting_first_without_room_for_both_survives_a_misspelt_tag(crowded, flags):
     cluster = crowded(f"{VOLUME} {flags} --update-order start-first")

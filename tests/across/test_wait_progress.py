@@ -118,3 +118,9 @@ def test_the_time_without_progress_begins_after_the_second_failure(cluster):
     code, seconds = measure(cluster, "service create --wait --name web --mode replicated-job --restart-delay 0s v1")
     assert code == 3
     assert 120 <= seconds <= 135
+
+
+def test_the_timeout_names_the_failure_of_a_task_that_was_replaced_since_the_poll(cluster):
+    cluster.model("web", "v1", prepare="1s", run="1ms", exit_code=7)
+    cluster.type("service create --name web --restart-delay 0s v1")
+    assert "the previous task failed" in cluster.run("service scale --wait --timeout 1s web=1").err

@@ -128,7 +128,9 @@ async def _reason(client: Client, task: api.Task) -> str:
     else:
         text = await _summary(client, task)
     tasks = await client.list_tasks(api.Filters(service_ids=(task.service_id,)))
-    ended = _find_previous([task], tasks, _ENDED)
+    # In a crash loop, the task may have a successor by now.
+    earlier = [other for other in tasks if (other.meta.created_at or 0) <= (task.meta.created_at or 0)]
+    ended = _find_previous([task], earlier, _ENDED)
     return f"{text}; the previous task {_end(ended[0])}" if ended else text
 
 
