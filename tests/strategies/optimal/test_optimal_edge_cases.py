@@ -129,3 +129,23 @@ def test_the_mean_task_includes_one_whose_partner_is_pending():
 def test_scores_that_change_do_not_pile_tasks_on_the_first_favorite():
     plugin = SimpleNamespace(swarmlab_score=hookimpl(lambda nodes: Scores(nodes.cpu_free / 8e9, 500)))
     assert deploy(load(plugin), [2] * 4, [a_node("n0", cpus=8), a_node("n1", cpus=7)]).on() == {"n0": 2, "n1": 2}
+
+
+def test_the_search_spreads_over_the_outer_label_first():
+    nodes = [a_node(f"n{at}", labels={"zone": zone, "rack": str(at)}) for at, zone in enumerate("abbb")]
+    web = a_service("web", 4, preferences=["node.labels.zone", "node.labels.rack"])
+    assert SchedulerHarness(nodes, web, tasks_of(web, 4), host=load(cells=0)).on()["n0"] == 2
+
+
+def test_the_bound_of_spread_proves_a_plan_without_search_steps():
+    harness = deploy(load(objective="spread", cells=0, effort=1e-9), [0] * 30)
+    [proof] = [each.fields for each in harness.records if each.name == "proof"]
+    assert proof["bound"] == proof["value"] == 2 * 15**2 + 30
+
+
+@pytest.mark.parametrize("preferences", [[], ["node.labels.zone"]])
+def test_one_preference_gives_a_batch_the_whole_budget(preferences):
+    view = SchedulerHarness(NODES, a_service("a", 1), a_service("b", 1, preferences=preferences)).seen()
+    settings = ObjectiveSettings("balance", levels_first=True)
+    objective = BatchObjective(settings, [view.group_of("a"), view.group_of("b")], view, [np.zeros(2)] * 2)
+    assert objective.is_only_balance == (not preferences)
