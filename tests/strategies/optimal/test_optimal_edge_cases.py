@@ -149,3 +149,8 @@ def test_one_preference_gives_a_batch_the_whole_budget(preferences):
     settings = ObjectiveSettings("balance", levels_first=True)
     objective = BatchObjective(settings, [view.group_of("a"), view.group_of("b")], view, [np.zeros(2)] * 2)
     assert objective.is_only_balance == (not preferences)
+
+
+def test_a_score_outweighs_only_as_much_as_its_weight():
+    plugin = SimpleNamespace(swarmlab_score=hookimpl(lambda nodes: Scores(np.array([1.0, 0.0]), 0.5)))
+    assert deploy(load(plugin, objective="spread"), [1, 1]).on() == {"n0": 1, "n1": 1}
