@@ -146,7 +146,9 @@ class Lasting(Strategy):
 
     def _open_largest(self, scores: Scores, group: Group, nodes: NodeTable) -> Scores:
         """Return the scores with smaller empty nodes last. They fit a task best, but leave no room for later ones."""
-        if self._is_legacy or not len(nodes):
+        # A task with one GPU would take the only node that fits a task with eight.
+        has_devices = group.reservation.generic or group.reservation.devices
+        if self._is_legacy or has_devices or not len(nodes):
             return scores
         unneeded = count_unneeded_kinds(group, nodes)
         sizes = _measure_sizes(group, nodes)

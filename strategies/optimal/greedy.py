@@ -145,6 +145,8 @@ class GreedyPack(BinPack):
             if demand := float((total - free).sum()) + need * group.count:
                 usable.append(free / demand)
         size = np.min(usable, axis=0).round(DIGITS) if usable else view.nodes.memory_free
+        if group.reservation.generic or group.reservation.devices:
+            size = -size  # A task with one GPU must not take the only node that fits a task with eight.
         is_empty = view.nodes.guests == 0
         unneeded = count_unneeded_kinds(group, view.nodes)
         return *super().order(group, view), np.where(is_empty, unneeded, 0), np.where(is_empty, -size, 0)

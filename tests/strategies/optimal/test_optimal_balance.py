@@ -132,6 +132,12 @@ def test_the_largest_node_is_that_for_the_needs_of_the_tasks(choice):
     assert deploy([a_service("web", 2, cpus=1, memory=256 * MIB)], nodes, **choice).on()["n1"] == 2
 
 
+@pytest.mark.parametrize("choice", PACKING)
+def test_a_task_with_one_gpu_leaves_the_node_with_eight_empty(choice):
+    nodes = [a_node(f"n{count}", cpus=16 * count, generic=f"gpu={count}") for count in (1, 8)]
+    assert deploy([a_service("web", 1, cpus=1, generic="gpu=1")], nodes, **choice).on()["n1"] == 1
+
+
 def test_lasting_treats_nearly_equal_nodes_as_equal():
     nodes = [a_node("n0", cpus=16, memory=16383 * MIB), NODES[1]]
     assert deploy([a_service("web", 1, memory=8192 * MIB)], nodes, "lasting").on()["n0"] == 1
