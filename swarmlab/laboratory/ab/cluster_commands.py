@@ -55,15 +55,16 @@ _WAITS_FOR_DATA = (
     "under Docker."
 )
 _ROLLOUTS = (
-    "Paste the block while attach runs. It installs the watchdog, which opens gates while attach is down. Then it adds "
-    "the scheduling gate to these Deployments, and so replaces their pods once. Keep their order: a single replica "
-    "stays where its rollout puts it. The block stops at the first failure, and can be repeated. To undo it, see "
-    "'Uninstall' in 'swarmlab help kubernetes'."
+    "Paste the block while attach runs. If the watchdog is missing, it installs that, with cluster-wide RBAC rules; "
+    "the watchdog opens gates while attach is down. Then it adds the scheduling gate to these Deployments, and so "
+    "replaces their pods once. Keep their order: a single replica stays where its rollout puts it. After a failed "
+    "rollout, moves stay paused until you repeat the block. To undo it, see 'Uninstall' in 'swarmlab help kubernetes'."
 )
 _INSTALL_WATCHDOG = (
     "examples=$(mktemp -d)",
     'swarmlab demo examples "$examples"',
-    'kubectl apply -f "$examples/kubernetes/swarmlab.yml"',
+    "kubectl get -n swarmlab deployment/swarmlab-watchdog ||",  # Users adapt the manifest.
+    '  kubectl apply -f "$examples/kubernetes/swarmlab.yml"',
     "kubectl rollout status -n swarmlab deployment/swarmlab-watchdog --timeout 5m",
 )
 _NO_DEPLOYMENTS = (

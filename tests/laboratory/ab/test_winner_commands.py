@@ -197,7 +197,7 @@ def test_each_report_ends_with_the_command():
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
-    lines = [line.removeprefix("    ") for line in done.lines[-14:-1]]
+    lines = [line.removeprefix("    ") for line in done.lines[-15:-1]]
     assert lines[:2] == [command, "( set -e"]
     block = "\n".join(lines)
     assert parse(command).shared == [folder]
@@ -316,7 +316,10 @@ def test_a_standstill_is_explained_by_the_note_that_has_a_setting():
     assert _describe_standstill(Arm(strategy="a"), [run]).endswith("--candidate-set rebalancer.allow=jobs helps.")
 
 
-@pytest.mark.parametrize(("failing", "patches"), [("nothing", 2), ("apply", 0), ("watchdog", 0), ("patch", 1)])
+@pytest.mark.parametrize(
+    ("failing", "patches"),
+    [("nothing", 2), ("apply", 2), ("get", 2), ("get*|*apply", 0), ("watchdog", 0), ("patch", 1)],
+)
 def test_no_gate_is_added_after_a_failed_step(failing, patches):
     fakes = f'swarmlab() {{ :; }}; mktemp() {{ :; }}; kubectl() {{ echo "$1"; case "$*" in *{failing}*) false; esac; }}'
     script = "\n".join([fakes, *_write_opt_in(("shop/web", "shop/api"), pauses=True), "echo shell-lives"])
