@@ -54,7 +54,7 @@ class ShadowCluster:
 
     def __init__(self, start: SnapshotStart, view: Snapshot, strategy: str) -> None:
         choice = parse_choice(strategy)
-        host = start.cast.host().clone(choice.name, choice.parameters)
+        host = start.cast.with_current_defaults().host().clone(choice.name, choice.parameters)
         state = DecisionState(
             view, start.at, {}, start.memory, debounce=start.debounce, latency=start.latency, settle=start.settle
         )

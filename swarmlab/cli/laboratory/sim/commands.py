@@ -246,7 +246,7 @@ def _objective(options: argparse.Namespace) -> str:
         if options.objective:
             raise UsageError("--objective needs --regret", "swarmlab sim run")
         return ""
-    if options.strategy == "optimal":
+    if options.strategy in ("optimal", "optimal-moves"):
         return str(options.objective or labels("--set", options.set).get("objective", "balance"))
     return options.objective or "spread"
 
