@@ -95,7 +95,9 @@ class ComponentRunner:
 
     def _drain(self) -> None:
         if self._broken is not None:
-            raise RuntimeError("an earlier event failed, so this runner accepts no more") from self._broken
+            # This error may end the process before the first one is reported.
+            message = f"an earlier event failed, so this runner accepts no more: {self._broken}"
+            raise RuntimeError(message) from self._broken
         if self._running:
             return
         self._running = True

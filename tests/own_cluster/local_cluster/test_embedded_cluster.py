@@ -405,7 +405,7 @@ async def test_a_component_that_fails_ends_the_cluster_with_its_error(
     cluster = EmbeddedCluster(EmbeddedConfig(workers=2, executor=executor))
     monkeypatch.setattr(part, "step", failing(part.step, when))
     errors = await broken(cluster)
-    assert "made for this test" in {str(error) for error in errors}
+    assert any(str(error).endswith("made for this test") for error in errors), errors
     assert children() == set()
     assert entries(temporary) == []
 
