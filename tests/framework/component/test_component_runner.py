@@ -168,7 +168,7 @@ def test_a_runner_accepts_no_event_after_a_failure() -> None:
     )
     with pytest.raises(ZeroDivisionError):
         runner.broadcast(TimerFired("x"))
-    with pytest.raises(RuntimeError, match="an earlier event failed, so this runner accepts no more: .+") as later:
+    with pytest.raises(RuntimeError, match=r"an earlier event failed, so this runner accepts no more: .+") as later:
         runner.post("c", TimerFired("y"))
     assert isinstance(later.value.__cause__, ZeroDivisionError)
     assert calls == ["a received x"]
