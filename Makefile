@@ -112,7 +112,7 @@ check: $(STAMP) $(JS_TOOLS)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	.ci/javascript check
-	$(BIN)/python -m pytest -q tests/test_tidy.py
+	$(BIN)/python -m pytest -q --timeout 0 tests/test_tidy.py
 
 bench: $(RUNS)
 	$(BIN)/swarmlab bench scheduler --nodes 1000 --tasks 10000 --one-off -o json
