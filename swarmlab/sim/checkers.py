@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from swarmlab import api
 from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.scheduling.facts.task_states import is_excluded
 
 _PAUSED = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
 _REPLACES, _ORDER = "swarmlab.replaces", "swarmlab.replaces.order"
@@ -68,10 +69,11 @@ def convergence_errors(view: Snapshot, unplaceable: Mapping[str, int] | None = N
                 yield f"service {name}: {len(running)} tasks in {slots} slots run, wanted {wanted}"
         elif spec.global_ is not None:
             nodes = sorted(task.node_id for task in running)
+            excluded = {task.node_id for task in tasks if is_excluded(task)}.difference(nodes)
             eligible = [
                 node.id
                 for node in view.nodes()
-                if is_schedulable(node) and constraints_match(spec.task.placement, node)
+                if is_schedulable(node) and constraints_match(spec.task.placement, node) and node.id not in excluded
             ]
             if not (nodes == eligible or (_may_lack_tasks(service) and set(nodes) <= set(eligible))):
                 yield f"service {name} runs on {nodes}, wanted once on each of {eligible}"

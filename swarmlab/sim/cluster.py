@@ -29,7 +29,7 @@ from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
 from swarmlab.framework.store import EMPTY, Committed, Entry, ImmediateProposer, Proposer, Snapshot
 from swarmlab.plugin import Host
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_pending
 from swarmlab.scheduling.moves import MOVED
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -254,7 +254,7 @@ class SimCluster:
 
     def count_waiting(self) -> int:
         """Return the number of tasks that wait for a node."""
-        return sum(task.status.state == api.TaskState.PENDING and is_live(task) for task in self.view.tasks())
+        return sum(task.status.state == api.TaskState.PENDING and is_pending(task) for task in self.view.tasks())
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` at this instant."""

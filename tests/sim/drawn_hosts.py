@@ -9,9 +9,9 @@ SOLVERS = ("optimal", "optimal-moves", "make-room")
 GREEDY = sorted({each.name for each in Host.load().strategies()}.difference(SOLVERS))
 
 
-def draw_host(rng, **hooks):
-    """Return a host with any built-in strategy, and a plugin with these hooks."""
-    name = rng.choice(rng.choice([GREEDY, ("spread", "binpack", "rebalance"), SOLVERS[:2]]))
+def draw_host(rng, name="", **hooks):
+    """Return a host with this or any built-in strategy, and a plugin with these hooks."""
+    name = name or rng.choice(rng.choice([GREEDY, ("spread", "binpack", "rebalance"), SOLVERS[:2]]))
     name = name if find_spec("ortools") or name not in SOLVERS else "spread"
     # The solver's process answers in real time, so only the deterministic search runs.
     built_in = Host.load(name, ["affinity"], {"cells": 0, "effort": 0.02} if name in SOLVERS else {})

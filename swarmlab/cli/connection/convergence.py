@@ -196,7 +196,7 @@ async def service_converged(
         NotFound: The service was removed.
         CommandError: The update was paused or rolled back, or tasks ended that the restart policy does not replace.
     """
-    from swarmlab.scheduling.facts.task_states import has_finished, is_updating
+    from swarmlab.scheduling.facts.task_states import has_finished, is_excluded, is_updating
 
     try:
         service = await client.get_service(service_id)
@@ -206,9 +206,15 @@ async def service_converged(
     everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
     _check_update(service, everything, rolled_back=rolled_back)
     mode = api.mode_of(service.spec)
+    excluded = {
+        task.node_id for task in everything if is_excluded(task) and task.desired_state <= api.TaskState.COMPLETE
+    }
+    outdated = sum(_runs(task) and task.node_id in excluded for task in everything)
+    everything = tuple(task for task in everything if task.node_id not in excluded)
     if mode.is_job:
         return _job(service, everything)
     fresh = await client.list_tasks(api.Filters(service_ids=(service_id,), up_to_date=True))
+    fresh = tuple(task for task in fresh if task.node_id not in excluded)
     wanted, alive = _wanted(service, mode, fresh)
     leaving = [task for task in everything if _is_leaving(task)]
     gone = await _down_nodes(client) if leaving else frozenset()
@@ -217,6 +223,8 @@ async def service_converged(
     text = f"{name}: {max(len(alive), min(len(serving), wanted))} of {wanted} tasks running"
     if len(alive) < min(len(serving), wanted):
         text += f", {len(alive)} of them updated"
+    if outdated:
+        text += f"; the old version stays on {count_text(outdated, 'excluded node')}"
     unproven = [task for task in alive if _age(task.status.timestamp) < _STABLE]
     restarted = _find_previous(unproven, fresh, (api.TaskState.FAILED, api.TaskState.REJECTED))
     if restarted:

@@ -38,7 +38,7 @@ from swarmlab.scheduling.facts.network_troubles import find_full_subnets, find_n
 from swarmlab.scheduling.facts.pending_causes import TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import find_problems, slot_name
 from swarmlab.scheduling.facts.shared_volumes import find_named_volumes
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_live, is_pending
 
 #: Origin of the strategies that nobody but their developers can correct.
 SHIPPED_STRATEGIES = "swarmlab_strategies"
@@ -435,9 +435,9 @@ def _rebalancer(facts: ClusterFacts) -> CheckResult:
 def _waiting(facts: ClusterFacts) -> CheckResult:
     reasons: dict[str, list[api.Task]] = defaultdict(list)
     for task in facts.tasks:
-        is_pending = task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE
+        waits = task.status.state is api.TaskState.PENDING and is_pending(task)
         is_queued = read_cause(task).code == TURN
-        if is_pending and not is_queued and facts.now - (task.meta.created_at or facts.now) > PENDING:
+        if waits and not is_queued and facts.now - (task.meta.created_at or facts.now) > PENDING:
             reasons[task.status.err or "no reason reported"].append(task)
     return [
         problem(

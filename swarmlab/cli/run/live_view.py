@@ -24,6 +24,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.node_availability import shown_availability
 from swarmlab.scheduling.facts.pending_causes import find_queue_place
 from swarmlab.scheduling.facts.service_health import counts_completions
+from swarmlab.scheduling.facts.task_states import is_excluded, is_pending
 
 #: Colours of services, in the order in which they were created.
 _COLOURS = ("cyan", "magenta", "green", "yellow", "blue", "bright_red", "bright_cyan", "bright_magenta", "bright_green")
@@ -225,7 +226,7 @@ def services_table(view: Snapshot, rows: int) -> tuple[RenderableType, int]:
 
 def count_running(view: Snapshot, service: api.Service) -> tuple[int, int]:
     """Return the number of tasks that run on ready nodes, and the wanted number; for a job, of completed tasks."""
-    tasks = view.tasks_of(service.id)
+    tasks = [task for task in view.tasks_of(service.id) if not is_excluded(task)]
     running = sum(is_serving(view, task) for task in tasks)
     spec = service.spec
     if spec.replicated_job is not None and not counts_completions(service):
@@ -253,11 +254,7 @@ def pending_lines(view: Snapshot) -> list[RenderableType]:
     """Return a line for each reason of pending tasks, most tasks first; then the jobs of a queue in their order."""
     reasons: dict[tuple[int, str, str], int] = {}
     for task in view.tasks():
-        if (
-            task.status.state is api.TaskState.PENDING
-            and task.desired_state <= api.TaskState.COMPLETE
-            and task.status.err
-        ):
+        if task.status.state is api.TaskState.PENDING and is_pending(task) and task.status.err:
             key = find_queue_place(task), task.service_annotations.name, task.status.err
             reasons[key] = reasons.get(key, 0) + 1
     ordered = sorted(reasons.items(), key=lambda item: (item[0][0], -item[1], item[0]))

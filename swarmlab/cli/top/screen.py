@@ -33,6 +33,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 from swarmlab.scheduling.facts.node_availability import shown_availability
 from swarmlab.scheduling.facts.service_health import is_pod
+from swarmlab.scheduling.facts.task_states import is_pending
 
 #: Eighths of a column, for the map.
 _EIGHTHS = " ▁▂▃▄▅▆▇█"
@@ -179,9 +180,7 @@ def _title(now: TopData, width: int) -> Text:
     nodes, tasks = view.nodes(), view.tasks()
     ready = {node.id for node in nodes if is_heard_from(node)}
     running = sum(task.status.state is api.TaskState.RUNNING and task.node_id in ready for task in tasks)
-    pending = sum(
-        task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE for task in tasks
-    )
+    pending = sum(task.status.state is api.TaskState.PENDING and is_pending(task) for task in tasks)
     rebalance = now.rebalance
     moves = "-" if rebalance is None else "halted" if rebalance.halted else "paused" if rebalance.paused else ""
     moves = moves or ("automatic" if rebalance is not None and rebalance.mode == "auto" else "on demand")

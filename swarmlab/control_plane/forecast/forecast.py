@@ -13,6 +13,7 @@ from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.mounts import find_local_volumes
+from swarmlab.scheduling.facts.task_states import is_pending
 from swarmlab.scheduling.orchestrator.update import IN_PROGRESS
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 
@@ -113,7 +114,7 @@ def _runs(task: api.Task) -> bool:
 
 def _waits(task: api.Task) -> bool:
     """Return whether the scheduler has found no node for the task."""
-    return task.status.state == api.TaskState.PENDING and bool(task.status.err) and is_active(task)
+    return task.status.state == api.TaskState.PENDING and bool(task.status.err) and is_pending(task)
 
 
 #: Returns a new host: that of the manager, or one with another strategy and its parameters.
@@ -291,7 +292,7 @@ def _pending_by_service(view: Snapshot) -> dict[api.ServiceId, list[api.Task]]:
     """Return {service: its active tasks that have no node}."""
     found: dict[api.ServiceId, list[api.Task]] = {}
     for task in view.tasks():
-        if task.status.state < api.TaskState.ASSIGNED and is_active(task):
+        if is_pending(task):
             found.setdefault(task.service_id, []).append(task)
     return found
 

@@ -11,12 +11,13 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.experiment.measures import VIOLATIONS
 from swarmlab.laboratory.experiment.runs import Arm
 
 #: Value of `Comparison.basis`: the results have changed, and the baseline has nothing by which to judge that.
 UNJUDGED = "unjudged change"
 #: Metrics that an arm's own cost function or affinity terms define.
-_OF_OWN_RULES = ("goal_cost", "broken_affinity")
+_OF_OWN_RULES = ("goal_cost", "broken_affinity", VIOLATIONS)
 _ACCEPT = "--accept-metrics (in CI, the label swarmlab-accept-metrics)"
 
 

@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.metric_changes import (
     MetricPairs,
     to_columns,
 )
-from swarmlab.laboratory.experiment.measures import EXCESS, LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, has_jobs
+from swarmlab.laboratory.experiment.measures import EXCESS, LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, VIOLATIONS, has_jobs
 
 #: Values of `Ruling.basis`. Only the price differs; a gain that would outweigh a loss or the price is not decided yet;
 #: the metrics of one aim contradict each other.
@@ -43,7 +43,7 @@ class Ruling(NamedTuple):
 def list_harms(*, has_jobs: bool) -> list[AimLevels]:
     """Return what counts beside each aim that the user has not named."""
     # A queue decides which jobs wait, so their longest waits are a caveat.
-    names = (*LOST_WORK, "unmet", *(() if has_jobs else ("pending_seconds_p99",)))
+    names = (*LOST_WORK, "unmet", VIOLATIONS, *(() if has_jobs else ("pending_seconds_p99",)))
     # Nodes with more tasks may lack more, and nodes that lack less may be overloaded for longer.
     return [*([[name]] for name in names), [LOST_WORK, EXCESS], [LOST_WORK, EXCESS, ["overloaded_time"]]]
 

@@ -20,7 +20,7 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data, to_replica_data
-from swarmlab.scheduling.facts.task_states import created_at, reservations
+from swarmlab.scheduling.facts.task_states import created_at, is_pending, reservations
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
@@ -360,7 +360,7 @@ class _IntervalCounter:
             moves=self._moves,
             wait_p50=round(percentile(waits, 0.5), 3),
             wait_p99=round(percentile(waits, 0.99), 3),
-            waiting=sum(is_active(task) and task.status.state < api.TaskState.ASSIGNED for task in view.tasks()),
+            waiting=sum(map(is_pending, view.tasks())),
             nodes_used=means[0],
             imbalance={"tasks": means[1], "cpu": means[2], "memory": means[3]},
             tasks={name: dict(sorted(nodes.items())) for name, nodes in sorted(tasks.items())},

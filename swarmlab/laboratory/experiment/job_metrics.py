@@ -42,7 +42,7 @@ NOT_STARTED = -1
 #: Metrics that are younger than `swarmlab_metrics`. They give way to those of users, who may have had the names first.
 _LATER_METRICS = frozenset(
     {"boots", "energy_kwh", "node_cost", "node_hours", "off_share", "resizes", "size_efficiency", "size_mean"}
-    | {"overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting", "broken_affinity"}
+    | {"overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting", "broken_affinity", "hard_violations"}
 )
 #: The shipped plugin that gives one of them.
 _SHIPPED_PLUGIN = "power"

@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.runs import JobClassResult
 from swarmlab.laboratory.experiment.size_history import with_work_left
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, factorize
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 
 #: Share of the cluster with which a task counts that reserves nothing.
 _SMALLEST_SHARE = 1e-9
@@ -71,7 +71,7 @@ def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time:
 
 def pending_share(tasks: Iterable[api.Task]) -> float:
     """Return `unfinished` for a run without a trace: the share of the live tasks that have no node."""
-    states = [task.status.state for task in tasks if is_live(task)]
+    states = [task.status.state for task in tasks if is_live(task) and not is_excluded(task)]
     return sum(state < api.TaskState.ASSIGNED for state in states) / max(len(states), 1)
 
 

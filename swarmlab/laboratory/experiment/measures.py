@@ -14,6 +14,8 @@ ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
 ESTIMATES = ("compaction", "inflation")
 #: The imbalance of the tasks per unit of capacity. Only runs on unequal nodes have it.
 DENSITY = "imbalance_density"
+#: The number of tasks that violate a hard rule. Only runs with hard affinity have it.
+VIOLATIONS = "hard_violations"
 #: Metrics that are neither better nor worse if they are higher.
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.
@@ -90,6 +92,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "unplaced": MetricInfo("lower", UNDONE_FLOOR, "unplaced task share", " %", 100),
     "rejected": MetricInfo("lower", UNDONE_FLOOR, "rejection rate", " %", 100),
     "unmet": MetricInfo("lower", 0.0, "failed expectation count"),
+    VIOLATIONS: MetricInfo("lower", 0.05, "hard rule violation count"),
     "allocation": MetricInfo("higher", 0.002, "{} allocation", " %", 100),
     "fragmentation": MetricInfo("lower", 0.002, "{} fragmentation", " %", 100),
     "goal_cost": MetricInfo("lower", 0.0, "cost function value"),

@@ -13,7 +13,7 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.runs import RunReasons, WaitCause
 from swarmlab.plugin import JobPeriod
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_live, is_pending
 from swarmlab.scheduling.moves import MOVE_FROM, is_move
 
 #: Placements that are compressed together.
@@ -93,7 +93,7 @@ class ReasonRecorder:
 
     def _add_wait(self, task: api.Task) -> None:
         status = task.status
-        if status.err and status.state < _ASSIGNED and is_live(task) and not is_move(task):
+        if status.err and is_pending(task) and not is_move(task):
             waited = self._cluster.events.now - max(status.timestamp or 0, self._measured_from)
             if waited > 0:
                 self._waits[_name_owner(task), status.err, status.cause] += waited

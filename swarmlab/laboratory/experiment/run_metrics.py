@@ -18,14 +18,15 @@ from swarmlab.framework.metrics.quality import percentile
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.custom_metrics import CustomMetrics
 from swarmlab.laboratory.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
-from swarmlab.laboratory.experiment.measures import DENSITY, ESTIMATES
+from swarmlab.laboratory.experiment.measures import DENSITY, ESTIMATES, VIOLATIONS
 from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
 from swarmlab.laboratory.experiment.repacking import PackingEstimate
 from swarmlab.laboratory.experiment.runs import ArmAims, NodeOverload, Run, RunNode, RunResult
+from swarmlab.laboratory.experiment.violation_meter import ViolationMeter
 from swarmlab.plugin import NOT_SEARCHED, Host, NodePeriod
 from swarmlab.plugin.hosting.queues.job_placer import Units
 from swarmlab.plugin.hosting.validation import read_aim
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Seconds from which the time of the estimates is worth a hint.
@@ -106,18 +107,18 @@ class TaskCounter:
         for change in event.changes:
             new, old = change.object, change.old
             if change.kind is not _UPDATED:
-                if type(new) is api.Task and _is_pending(new):
+                if type(new) is api.Task and is_pending(new):
                     self.waiting += 1 if change.kind is api.ChangeKind.CREATED else -1
                 continue
             if type(new) is api.Task:
                 assert isinstance(old, api.Task)
                 state, before = new.status.state, old.status.state
                 if before < _ASSIGNED:
-                    self.waiting += _is_pending(new) - _is_pending(old)
+                    self.waiting += is_pending(new) - is_pending(old)
                 if state is before:
                     continue
                 if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
-                    created = new.meta.created_at or api.Instant(0)
+                    created = (new.meta.updated_at if is_excluded(old) else new.meta.created_at) or api.Instant(0)
                     self._created.append(created)
                     self._wait_times.append((new.meta.updated_at or created) - created)
                 elif before is _RUNNING and state in FAILED and is_live(old):
@@ -137,7 +138,7 @@ class TaskCounter:
         """
         since = api.after(start, warmup)
         created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
-        waiting = [task.meta.created_at or now for task in tasks if _is_pending(task)]
+        waiting = [task.meta.created_at or now for task in tasks if is_pending(task)]
         still = now - np.array([at for at in waiting if at >= since], np.int64)
         waits = np.concatenate([wait_times[created >= since], still]) / 1e9
         return {
@@ -148,24 +149,6 @@ class TaskCounter:
             "placed": float(len(created) - self._warmup_placements),
             "restarts": float(self.restarts),
         }
-
-
-def list_wanted_tasks(cluster: ObservedCluster) -> Sequence[api.Task]:
-    """Return all tasks but those of global services that a hard term keeps off their nodes. That is as it should be."""
-    tasks = cluster.view.tasks()
-    waiting = [task for task in tasks if task.node_id and task.service_id and not task.slot and _is_pending(task)]
-    if not waiting:
-        return tasks
-    view, barred = cluster.current_view(), set()
-    for service in {task.service_id for task in waiting} & view.services.keys():
-        if view.binding_terms(group := view.group_of(service)):
-            masks = [each.mask for each in view.refusals(group) if each.kind in ("apart", "partner")]
-            barred |= {(service, view.nodes.ids[at]) for mask in masks for at in mask.nonzero()[0].tolist()}
-    return [task for task in tasks if not (_is_pending(task) and (task.service_id, task.node_id) in barred)]
-
-
-def _is_pending(task: api.Task) -> bool:
-    return task.status.state < _ASSIGNED and is_live(task)
 
 
 #: Number of plans that are evaluated for `regret`, spread evenly over the run.
@@ -215,7 +198,7 @@ class RunMetrics:
             self.arm_recorder = ArmRecorder(cluster, end)
         self._reason_recorder = ReasonRecorder(cluster, run.warmup) if run.reasons else None
         self._begun = time.perf_counter()
-        self.task_counter = TaskCounter()
+        self.task_counter, self._violations = TaskCounter(), ViolationMeter()
         #: Number of moves during the warm-up.
         self._moves_before = 0
         self._load = LoadSeries(TypicalTasks(specs, counts), all_series=run.all_series)
@@ -252,6 +235,8 @@ class RunMetrics:
     def on_commit(self, event: Committed) -> None:
         """Update the metrics with a commit."""
         self.task_counter.on_commit(event)
+        if self._violations.has_rules:
+            self._violations.on_commit(event, self._events.now)
         if self._reason_recorder is not None:
             self._reason_recorder.on_commit(event)
         self._has_changed = True
@@ -300,6 +285,8 @@ class RunMetrics:
         else:
             load, heat = self._samples[-1].read_load, self._samples[-1].heat
         values |= self.sample_usage()
+        if self._violations.has_rules:
+            values[VIOLATIONS] = self._violations.sample(self._cluster.current_view())
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._events.now - self._events.start) / 1e9
@@ -312,6 +299,7 @@ class RunMetrics:
 
     def _sample_nodes(self) -> tuple[ReadLoad, list[int]]:
         view = self._cluster.current_view()
+        self._violations.has_rules |= view.has_hard_affinity
         return self._load.sample(view), self._heat(view) if self._run.all_series else []
 
     def _sample_pool(self, pool: PoolLoad) -> tuple[ReadLoad, list[int]]:
@@ -382,16 +370,20 @@ class RunMetrics:
         self._add_names(view)
         if series.get(DENSITY) == series.get("imbalance_tasks"):  # The nodes are equal.
             series.pop(DENSITY, None)
+        if any(VIOLATIONS in host.measure_names.plugins for host in (self._host, *self._host.measuring_hosts)):
+            series.pop(VIOLATIONS, None)  # A plugin may have had the name first.
         warm = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9]
         later = [place for place in warm if not self._samples[place].is_early] or warm or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
-        metrics |= self.task_counter.metrics(list_wanted_tasks(self._cluster), events.start, run.warmup, events.now)
+        metrics |= self.task_counter.metrics(view.tasks(), events.start, run.warmup, events.now)
         metrics |= self.read_usage()
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
         self._fullest = self._load.fullest, events.now
         notes = list(notes)
+        if mean := metrics.get(VIOLATIONS):
+            notes.append(self._violations.describe(mean))
         if run.regret:
             regrets = _regrets(self._host)
             if regrets:

@@ -19,7 +19,7 @@ from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES,
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.loading import to_plugin_name
 from swarmlab.plugin.hosting.usage_history import slot_key
-from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
+from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live, is_pending
 
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
 SETTLING = api.HOUR
@@ -132,7 +132,7 @@ def describe_placeless(trace: Trace, view: Snapshot, rejected: int, elapsed: int
     """
     if not _is_own_cluster(trace):
         return ""
-    waiting = [task for task in _list_present(view) if task.status.state < api.TaskState.ASSIGNED]
+    waiting = [task for task in _list_present(view) if is_pending(task)]
     last_events = {event.machine: event.event for event in trace.events if 0 < event.at <= elapsed}
     count = rejected if "stop" in last_events.values() else len(waiting)
     if not count or not waiting:

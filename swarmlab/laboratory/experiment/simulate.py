@@ -49,7 +49,7 @@ from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, ch
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.repacking import empty_view
-from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics, list_wanted_tasks
+from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.laboratory.experiment.run_start import (
     SETTLING,
     describe_empty_start,
@@ -724,7 +724,7 @@ def simulate_scenario(
         raise _with_decision(error, describe_waiting(observed[0][0])) from error
     if run.regret:
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
-    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(list_wanted_tasks(observed[0][0]))}
+    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view.tasks())}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
     result, summary = _with_plugins(result, *observed[0]), replace(summary, notes=_list_plugin_notes(host))
     result = replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None)

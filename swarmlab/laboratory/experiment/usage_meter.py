@@ -24,7 +24,7 @@ from swarmlab.laboratory.traces.trace import NO_NODE, is_global
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
 from swarmlab.plugin import Floats
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
@@ -337,6 +337,8 @@ class UsageMeter:
         numbers = self._player.present_replicas.get(api.ServiceId(owner), {})
         slots: dict[str, list[api.Task]] = {}
         for task in sorted(view.tasks_of(api.ServiceId(owner)), key=lambda task: task.slot):
+            if is_excluded(task):
+                continue
             if task.desired_state < api.TaskState.REMOVE and task.status.state <= api.TaskState.RUNNING:
                 slots.setdefault(slot_key(task), []).append(task)
         kept = {

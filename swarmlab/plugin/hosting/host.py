@@ -333,12 +333,15 @@ class Host(HookCalls):
             return None
         return find_shortcuts(type(self.strategy), self.hooks)
 
-    def plan_groups(self, groups: Sequence[Group], view: ClusterView) -> tuple[StrategyPlan, ...]:
+    def plan_groups(
+        self, groups: Sequence[Group], view: ClusterView, priorities: Mapping[str, int] | None = None
+    ) -> tuple[StrategyPlan, ...]:
         """Return a plan of each strategy for its groups; later plans use the room that earlier ones leave.
 
         Higher priorities come first. Within a priority, strategies run in the order of their oldest group.
+        `priorities`: {group id: the priority whose turn it takes instead of its own}.
         """
-        parts = self._by_strategy(groups)
+        parts = self._by_strategy(groups, priorities)
         plans: list[StrategyPlan] = []
         for strategy, own in parts:
             plan, by = self.place(own, view, strategy)
@@ -347,11 +350,14 @@ class Host(HookCalls):
                 view = view.after(plan)
         return tuple(plans)
 
-    def _by_strategy(self, groups: Sequence[Group]) -> list[tuple[Strategy, list[Group]]]:
+    def _by_strategy(
+        self, groups: Sequence[Group], priorities: Mapping[str, int] | None = None
+    ) -> list[tuple[Strategy, list[Group]]]:
         """Return the groups by strategy, in the order in which they are placed."""
         parts: dict[tuple[int, Strategy], list[Group]] = {}
         for group in groups:
-            parts.setdefault((-group.priority, self.registry.select(group).strategy), []).append(group)
+            priority = priorities.get(group.id, group.priority) if priorities else group.priority
+            parts.setdefault((-priority, self.registry.select(group).strategy), []).append(group)
         joined: list[tuple[Strategy, list[Group]]] = []
         for (_, strategy), own in sorted(parts.items(), key=lambda part: part[0][0]):
             if joined and joined[-1][0] is strategy and strategy.plans_priorities:

@@ -1,6 +1,6 @@
 """Why a task is pending. Programs read `status.cause`, so the text in `status.err` can change.
 
-A code is one of those below, or an `api.PendingCode` whose values are the filters that refuse nodes.
+A code is one of those below, `EXCLUDED`, or an `api.PendingCode` whose values are the filters that refuse nodes.
 """
 
 import re
@@ -9,7 +9,7 @@ from typing import Final
 
 from swarmlab import api
 from swarmlab.scheduling.facts.service_health import place_of, slot_name
-from swarmlab.scheduling.facts.task_states import waits_for_room
+from swarmlab.scheduling.facts.task_states import is_excluded, waits_for_room
 
 #: The node with its data does not take it.
 DATA: Final = "data"
@@ -75,7 +75,7 @@ def describe_blocked(live: Sequence[api.Task], updating: Container[api.ServiceId
     reasons: dict[api.ServiceId, str] = {}
     for task in sorted(pending, key=lambda task: task.slot):
         is_successor = task.service_id in updating and (task.service_id, place_of(task)) in running
-        if is_successor or waits_for_data(task):
+        if (is_successor and not is_excluded(task)) or waits_for_data(task):
             reasons.setdefault(task.service_id, f"{slot_name(task)}: {task.status.err}")
     return reasons
 

@@ -7,6 +7,7 @@ from itertools import pairwise
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.scheduling.facts.job_labels import has_slot_number
+from swarmlab.scheduling.facts.task_states import is_excluded
 
 #: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
 START = 60 * api.SECOND
@@ -91,6 +92,8 @@ def find_problems(
         lost: Nodes that are down. Their tasks keep the last reported state, but do not serve.
     """
     by_place: dict[tuple[int, str], list[api.Task]] = defaultdict(list)
+    excluded = {place_of(task) for task in tasks if is_excluded(task)}
+    tasks = [task for task in tasks if place_of(task) not in excluded]
     filled = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.COMPLETE}
     for task in newest_first(tasks):
         if not (place_of(task) in filled and _is_outdated_failure(task, service)):

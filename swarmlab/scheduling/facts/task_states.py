@@ -8,9 +8,11 @@ from swarmlab.api.defaults import may_finish
 from swarmlab.framework.store import Snapshot
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
-_RUNNING, _COMPLETE = api.TaskState.RUNNING, api.TaskState.COMPLETE
+_ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 #: Label of a task: the plugins without whose rules it was placed, separated by commas.
 UNCHECKED = "swarmlab.unchecked"
+#: Code of `status.cause`: a filter or a hard term keeps a global service off the node of this pending task.
+EXCLUDED = "excluded"
 _NO_RESOURCES = api.Resources()
 
 
@@ -123,6 +125,17 @@ def host_ports(endpoint: api.Endpoint | None) -> tuple[tuple[str, int], ...]:
 def waits_for_room(task: api.Task) -> bool:
     """Return whether the scheduler has found no node for the task."""
     return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
+
+
+def is_excluded(task: api.Task) -> bool:
+    """Return whether the task only stands by on a node that its global service should not run on. Nothing awaits it."""
+    cause = task.status.cause
+    return cause is not None and cause.code == EXCLUDED
+
+
+def is_pending(task: api.Task) -> bool:
+    """Return whether the task should run, and is not assigned yet."""
+    return task.status.state < _ASSIGNED and is_live(task) and not is_excluded(task)
 
 
 def reservations(spec: api.TaskSpec) -> api.Resources:

@@ -19,7 +19,15 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
 from swarmlab.scheduling.facts.replica_data import to_replica_data
-from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, node_is_lost, slot_of, tasks_at
+from swarmlab.scheduling.facts.task_states import (
+    SlotKey,
+    has_stopped,
+    is_excluded,
+    is_live,
+    node_is_lost,
+    slot_of,
+    tasks_at,
+)
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SlotChanges,
@@ -424,7 +432,7 @@ def _halfway(slots: Mapping[SlotKey, Sequence[api.Task]], context: ServiceContex
         clean = [task for task in live if not context.is_dirty(task)]
         if len(live) > len(clean) > 0:
             chosen = preferred_task(clean, context)
-            if chosen.status.state < api.TaskState.RUNNING:
+            if chosen.status.state < api.TaskState.RUNNING and not is_excluded(chosen):
                 found[key] = chosen
     return found
 

@@ -350,7 +350,7 @@ class GlobalOrchestrator(Orchestrator):
     """Creates, restarts and updates the tasks of global services. Lives for one leader term.
 
     Each node is a slot. Every node that is neither DOWN nor DRAIN and meets the constraints has one task. On a paused
-    node, the task stays as it is.
+    node, the task stays as it is. On one that a filter or a hard term excludes, it stays pending: see `is_excluded`.
     """
 
     name = "global"

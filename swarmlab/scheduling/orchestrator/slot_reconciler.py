@@ -31,6 +31,7 @@ from swarmlab.scheduling.facts.task_states import (
     created_at,
     has_finished,
     has_stopped,
+    is_excluded,
     is_live,
     is_updating,
     may_be_running,
@@ -316,7 +317,9 @@ def replace_tasks(
     will_serve = context.start_first and context.prepares_first and may_be_running(context.view, keep)
     if keep is not None and (will_serve or context.can_hand_over(keep)):
         new = context.new_successor(ids, key, keep)
-    elif keep is not None and (not context.start_first or (context.prepares_first and not keep.node_id)):
+    elif keep is not None and (
+        not context.start_first or is_excluded(keep) or (context.prepares_first and not keep.node_id)
+    ):
         keep, new = None, context.new_task(ids, key, api.TaskState.READY)
     else:
         new = context.new_task(ids, key)

@@ -7,7 +7,7 @@ are still in the history of their slots.
 Four rules that SwarmKit lacks. A paused rollback stays paused. A one-shot task that exits with 0 has succeeded. A new
 task counts as failed if it does not run within the monitor time plus ten minutes, or plus the service label
 `swarmlab.update.timeout`. And a replica that had no node is replaced first; if it then waits again, the update goes on
-without it.
+without it. So it does without the task of a global service on an excluded node.
 """
 
 import heapq
@@ -26,6 +26,7 @@ from swarmlab.scheduling.facts.task_states import (
     ended_at,
     has_finished,
     has_stopped,
+    is_excluded,
     is_live,
     tasks_at,
     waits_for_room,
@@ -158,6 +159,8 @@ class Rollout:
 
     def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
         """Return whether the new task waits for a node, and the update has stopped no running task for it."""
+        if is_excluded(task):
+            return True
         if not (self._passes_waiting and waits_for_room(task)) or sum(map(is_live, slot)) > 1:
             return False
         old = view.task(predecessor_of(task))
@@ -194,7 +197,7 @@ class Rollout:
         if new is not None and new.status.err and self._may_park(new, tasks_at(view, key), view):
             self._parked.add(self._active.pop(key))
             return True
-        if task.id in self._parked and (task.node_id or not is_live(task)):
+        if task.id in self._parked and (state >= api.TaskState.ASSIGNED or not is_live(task)):
             self._parked.remove(task.id)
             self._begin(key, task, now)
             is_active = True
@@ -343,7 +346,7 @@ class Rollout:
 
 def _is_unplaced(slot: Sequence[api.Task]) -> bool:
     live = [task for task in slot if is_live(task)]
-    return bool(live) and all(map(waits_for_room, live))
+    return bool(live) and all(waits_for_room(task) or is_excluded(task) for task in live)
 
 
 def _has_succeeded(task: api.Task) -> bool:

@@ -52,6 +52,8 @@ class AffinityIndex:
         self.has_attraction = False
         #: A service has a term of `apart`.
         self.has_rivals = False
+        self.has_hard_terms = False
+        self._dependents: dict[api.ServiceId, tuple[api.ServiceId, ...]] | None = None
 
     def apply_commit(self, changes: Iterable[api.Change]) -> None:
         """Mark the services that have changed."""
@@ -82,6 +84,7 @@ class AffinityIndex:
         if not host.caller.has_blocked_plugin("swarmlab_affinity"):
             self._changed = set()
         self.has_rivals = any(term.owner and term.avoid for terms in self._terms.values() for _, term in terms)
+        self.has_hard_terms = any(term.hard for terms in self._terms.values() for _, term in terms)
         self.has_attraction = any(
             not choice.avoid and choice.is_about_tasks
             for terms in self._terms.values()
@@ -128,6 +131,8 @@ class AffinityIndex:
 
         These are terms to stay near tasks, terms with choices, and terms that are not symmetric.
         """
+        if self._dependents is not None:
+            return self._dependents
         found: dict[api.ServiceId, dict[api.ServiceId, None]] = {}
         for owner, terms in sorted(self._terms.items()):
             for _, term in terms:
@@ -135,7 +140,8 @@ class AffinityIndex:
                     aims = [each for one in (term, *term.otherwise) for each in self.matching_services(one, owner)]
                     for service in (*aims, owner) if aims else ():
                         found.setdefault(service, {})[owner] = None
-        return {service: tuple(owners) for service, owners in found.items()}
+        self._dependents = {service: tuple(owners) for service, owners in found.items()}
+        return self._dependents
 
     def binding_terms(self, group: Group, own: Sequence[PluginTerm]) -> tuple[ResolvedTerm, ...]:
         """Return the terms of the group itself, and the symmetric terms of other services about it."""
@@ -161,7 +167,7 @@ class AffinityIndex:
 
     def _add(self, service: api.Service, terms: tuple[PluginTerm, ...]) -> None:
         annotations = service.spec.annotations
-        self._indexed[service.id] = service
+        self._indexed[service.id], self._dependents = service, None
         self._names[annotations.name] = service.id
         self._short_names.setdefault(to_short_name(annotations.name, annotations.labels), {})[service.id] = None
         for item in annotations.labels.items():
@@ -175,7 +181,7 @@ class AffinityIndex:
                     self._by_target.setdefault(target, {}).setdefault(service.id, []).append((plugin, term))
 
     def _remove(self, service_id: api.ServiceId) -> None:
-        service = self._indexed.pop(service_id, None)
+        service, self._dependents = self._indexed.pop(service_id, None), None
         if service is None:
             return
         annotations = service.spec.annotations

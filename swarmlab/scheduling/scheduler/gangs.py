@@ -62,9 +62,10 @@ def plan_with_gangs(
         for (kind, name), why in dropped.items():
             waiting |= {group.id: api.Shortage(GANG, f"{kind} {name}: {why}", 0) for group in units.pop((kind, name))}
         groups = [group for group in groups if group.id not in waiting]
-        parts, _, is_cut = (
-            GangPlan(host.plan_groups(groups, view), {}) if units else _plan_singles(groups, view, host, pause)
-        )
+        if units:
+            parts, is_cut = host.plan_groups(groups, view, view.inherit_priorities(groups)), False
+        else:
+            parts, _, is_cut = _plan_singles(groups, view, host, pause)
         placed = _count_placed(parts)
         if behind := _find_dependent(gangs.values(), placed, attempts) - waiting.keys():
             groups, dropped = sorted(groups, key=lambda group: group.id in behind), {}
@@ -76,7 +77,7 @@ def _plan_singles(groups: Sequence[Group], view: SchedulerView, host: Host, paus
     """Return the plans for groups without a gang or a job."""
     host.pause = None if view.has_followers else pause
     try:
-        parts = host.plan_groups(groups, view)
+        parts = host.plan_groups(groups, view, view.inherit_priorities(groups))
     finally:
         host.pause = None
     return _until_retry(parts, view, pause.stopped if pause else ()) if host.hooks.filters else GangPlan(parts, {})

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group
-from swarmlab.scheduling.facts.task_states import age_key
+from swarmlab.scheduling.facts.task_states import age_key, is_excluded
 from swarmlab.scheduling.moves import MOVE_TO, REPLACES
 from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key, to_group
 
@@ -65,7 +65,8 @@ class TaskBatch(api.Value, frozen=True):
 
     def without(self, names: Container[api.TaskId]) -> "TaskBatch":
         """Return the batch without these tasks."""
-        return self.of(self.id, [task for task in self.tasks if task.id not in names])
+        tasks = tuple([task for task in self.tasks if task.id not in names])
+        return TaskBatch(self.id, tasks, tuple([task.id for task in tasks]), self.is_apart)
 
 
 class PendingTasks:
@@ -110,7 +111,7 @@ class PendingTasks:
 
     def count_codes(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks by the reason why they are pending."""
-        return Counter(map(self.code_of, self.tasks))
+        return Counter(self.code_of(name) for name, task in self.tasks.items() if not is_excluded(task))
 
     def count_refused(self) -> int:
         """Return the number of tasks that were pending after the last round, or a few more."""

@@ -1,7 +1,7 @@
 """Assigns the tasks of a step: checks their given nodes, or calls the strategies."""
 
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -14,6 +14,7 @@ from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.moves import MOVE_AHEAD
+from swarmlab.scheduling.scheduler.awaited_tasks import find_awaited
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
 from swarmlab.scheduling.scheduler.filters import allowed_nodes
 from swarmlab.scheduling.scheduler.gangs import GangPlan, plan_with_gangs
@@ -96,12 +97,48 @@ class StepPlacer:
             if step.followers:
                 closed.setdefault(batch.id, []).append(self._find_unsuitable(batch, step.followers))
             batches.append(batch)
+        if self._changes.view.dependents:
+            batches = self._place_awaited(batches, closed)
         if not closed:
             return self._call_strategies(step.stage, batches)
         with self._changes.refusing([], closed):
             left = self._call_strategies(step.stage, batches)
             volumes = {each.batch.id: closed[each.batch.id][0].reason for each in left if each.batch.is_apart}
             return self._place_surplus(step.stage, left, volumes) if volumes else left
+
+    def _place_awaited(self, batches: list[TaskBatch], closed: Mapping[str, list[Refusals]]) -> list[TaskBatch]:
+        """Place the tasks that running tasks lack as their partners. Return those that are still to be planned."""
+        changes = self._changes
+        with changes.view.refusing([], closed) as view:
+            awaited = [(batch, each) for batch in batches for each in find_awaited(batch, view)]
+        first, refusals, done = list[TaskBatch](), dict[str, list[Refusals]](), set[api.TaskId]()
+        for batch, (task, elsewhere) in awaited:
+            if elsewhere:
+                first.append(TaskBatch(f"{batch.id}/awaited/{task.id}", (task,), (task.id,), batch.is_apart))
+                refusals[first[-1].id] = [*closed.get(batch.id, ()), *elsewhere]
+            else:
+                done.add(task.id)
+                self.delays.append(api.SECOND)
+        if first:
+            taken, earlier = {each.task.id for _, each in awaited}, len(changes.placed)
+            for batch in self._list_preceding(first, batches):
+                first.append(replace(batch.without(taken), id=f"{batch.id}/first"))
+                refusals[first[-1].id] = closed.get(batch.id, [])
+            with changes.refusing([], refusals):
+                self._call_strategies(Stage.VACATED, first)  # As there, nothing holds their places.
+            done.update(name for names, _ in changes.placed[earlier:] for name in names)
+        return [batch.without(done) for batch in batches] if done else batches
+
+    def _list_preceding(self, awaited: Sequence[TaskBatch], batches: Sequence[TaskBatch]) -> list[TaskBatch]:
+        """Return the batches that may not come after the awaited ones: their gangs, and higher priorities."""
+        groups = [batch.to_group(self._snapshot) for batch in awaited]
+        lowest, gangs = min(group.priority for group in groups), set(map(self._host.gang, groups)) - {""}
+        found = []
+        for batch in batches:
+            group = batch.to_group(self._snapshot)
+            if group.priority > lowest or self._host.gang(group) in gangs:
+                found.append(batch)
+        return found
 
     def _find_unsuitable(self, batch: TaskBatch, followers: Sequence[TaskBatch]) -> Refusals:
         """Return the nodes that take the batch, but not its followers too. One that leaves too few nodes is ignored."""

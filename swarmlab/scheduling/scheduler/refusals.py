@@ -10,10 +10,12 @@ from swarmlab.api.defaults import is_one_shot
 from swarmlab.plugin import Group, Placement, Refusals
 from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
 from swarmlab.scheduling.facts.pending_causes import DATA, DATA_BLOCKED, PREDECESSOR, VOLUME_TAKEN
-from swarmlab.scheduling.facts.task_states import created_at, is_updating
+from swarmlab.scheduling.facts.task_states import EXCLUDED, created_at, is_excluded, is_updating
 from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
+from swarmlab.scheduling.scheduler import awaited_tasks
 from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group
 from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
+from swarmlab.scheduling.scheduler.excluded_nodes import find_excluded
 from swarmlab.scheduling.scheduler.filters import (
     CONSTRAINTS,
     DRIVER,
@@ -101,14 +103,20 @@ class RefusalRules(NamedTuple):
             yield from (stop for task in batch.tasks for stop in self._find_stop(task, group, None))
 
     def _judge_preassigned(self, group: Group, tasks: Sequence[api.Task]) -> Iterator[RefusalOutcome]:
-        refusals, waiting, reasons = self.view.refusals(group), [], []
+        view = self.view
+        refusals, excluded = view.refusals(group), find_excluded(group, view)
+        by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
         for task in tasks:
-            if (place := self.view.nodes.index(task.node_id)) is not None:  # Otherwise the task is gone soon, too.
-                waiting.append(task)
-                reasons.append(refusal_reason(refusals, place))
-                yield from self._find_stop(task, group, place)
-        if waiting:
-            yield StaysPending(group, waiting, reasons, count_shortages(refusals))
+            if (place := view.nodes.index(task.node_id)) is None:
+                continue  # The task is gone soon, too.
+            # Filters do not judge a node that takes no tasks.
+            stands_by = excluded[place] if view.nodes.ready[place] else is_excluded(task)
+            cause = EXCLUDED if stands_by and task.service_id else ""
+            by_cause.setdefault(cause, []).append((task, refusal_reason(refusals, place)))
+            yield from self._find_stop(task, group, place)
+        for cause, pairs in by_cause.items():
+            waiting, reasons = zip(*pairs, strict=True)
+            yield StaysPending(group, waiting, reasons, count_shortages(refusals), cause=cause)
 
     def _judge_move(self, group: Group, new: api.Task) -> RefusalOutcome:
         view, to = self.view, self.step.nodes[new.id]
@@ -130,7 +138,7 @@ class RefusalRules(NamedTuple):
             yield GivesUp(task, "its data was given up")
             return
         refusals = [each for each in view.refusals(group) if each.mask[place]]
-        will_take = _will_take(self.closed, group, node, place)
+        will_take = awaited_tasks.will_take(self.closed, group, place)
         texts = "; ".join(refusal_texts(group, view.table, refusals, place).values())
         state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
         text = f"it waits for its {home.text} on {api.node_name(node)}, which {state}"
@@ -212,16 +220,3 @@ def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -
     """Return whether the node takes the group once this task has stopped."""
     gone = [old.id, *list_stopping(view.snapshot.tasks_on(old.node_id))]
     return not any(each.mask[place] for each in view.without_tasks(gone).refusals(group))
-
-
-def _will_take(view: SchedulerView, group: Group, node: api.Node, place: int) -> bool:
-    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
-    stopping = list_stopping(view.snapshot.tasks_on(node.id))
-    is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
-    may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
-    if not (stopping or may_be_ready):
-        return False
-    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
-    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
-    passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
-    return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])

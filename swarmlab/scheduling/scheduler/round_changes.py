@@ -22,7 +22,7 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
-from swarmlab.scheduling.facts.task_states import UNCHECKED
+from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import choose_units, held_units, merge_holdings
 from swarmlab.scheduling.scheduler.columns.devices import DeviceChoice
@@ -71,7 +71,7 @@ class RoundChanges:
         self.view = view
         self._columns = columns
         self._host = host
-        #: None: no reasons are recorded, and a pending task keeps the text of its first one.
+        #: None: no reasons are recorded, and a task without a node keeps the text of its first one.
         self._history = history
         self._now = view.now
         self._node_ids = view.table.base.node_rows.names
@@ -307,7 +307,8 @@ class RoundChanges:
     def leave_pending(self, pending: StaysPending) -> None:
         """Store the reasons of pending tasks. A task that has its reason is not written."""
         group, tasks, reasons, found, strategy, code = pending
-        if self._history is None and tasks[-1].status.err:
+        keeps_reason = self._history is None and not tasks[0].node_id
+        if keeps_reason and tasks[-1].status.err:
             return  # If the youngest task has a reason, all have one.
         if self._history is not None:
             refused = self.view.refusals(group)
@@ -328,8 +329,8 @@ class RoundChanges:
         changed = [
             (task, text, cause)
             for task, (text, cause) in zip(tasks, cycle(errors))
-            if (task.status.err != text or (code and task.status.cause != cause))
-            and (self._history is not None or not task.status.err)
+            if (task.status.err != text or ((code or is_excluded(task)) and task.status.cause != cause))
+            and not (keeps_reason and task.status.err)
         ]
         for task, text, cause in changed:
             status = replace(task.status, timestamp=self._now, err=text, cause=cause)

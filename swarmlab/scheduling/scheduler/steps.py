@@ -93,7 +93,7 @@ class StepQueue:
             fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
         yield from self._return_to_data(self._rest, {})
-        yield from (_to_confirmation(Stage.GLOBAL, batch) for batch in preassigned if batch.id not in larger)
+        yield from self._confirm(Stage.GLOBAL, [batch for batch in preassigned if batch.id not in larger])
         sharing = self._take_sharing()
         in_place, evicted = self._take_successors()
         joint = self._take_joint()
@@ -102,12 +102,23 @@ class StepQueue:
             yield RoundStep(Stage.JOINT, joint, returns=self.joint)
         if smaller:
             yield RoundStep(Stage.SMALLER_RIVALS, self._take(lambda batch: batch.id in smaller))
-        yield from (_to_confirmation(Stage.LARGER_GLOBAL, batch) for batch in preassigned if batch.id in larger)
+        yield from self._confirm(Stage.LARGER_GLOBAL, [batch for batch in preassigned if batch.id in larger])
         yield from self._order_sharing(sharing)
         yield RoundStep(Stage.NEW, self._rest)
         for task in self._tasks.moving:
             target = api.NodeId(task.annotations.labels[MOVE_TO])
             yield RoundStep(Stage.MOVES, [TaskBatch.of(f"move:{task.id}", [task])], {task.id: target})
+
+    def _confirm(self, stage: Stage, batches: Sequence[TaskBatch]) -> Iterator[RoundStep]:
+        """Yield steps for tasks that have their nodes. If a rule counts tasks, each successor keeps its place in it."""
+        for batch in batches:
+            parts = [batch]
+            if self._view.has_counting_rules(batch.tasks[0].service_id):
+                parts = [batch.to_part([task]) for task in batch.tasks if task.id in self._predecessors]
+                parts.append(batch.without(self._predecessors))
+            for part in parts:
+                if part.tasks:
+                    yield RoundStep(stage, [part], {task.id: task.node_id for task in part.tasks})
 
     def _take(self, is_wanted: Callable[[TaskBatch], bool]) -> list[TaskBatch]:
         taken = {batch.id: batch for batch in self._rest if is_wanted(batch)}
@@ -121,9 +132,11 @@ class StepQueue:
         return -batch.to_group(self._snapshot).priority
 
     def _rank_with_gangs(self, batches: Sequence[TaskBatch]) -> dict[str, int]:
-        """Return the rank of each batch. A gang has its lowest priority."""
+        """Return the rank of each batch. A gang has its lowest priority, and a partner that of its follower."""
         gangs = {gang: self._rank(one) for one in sorted(batches, key=self._rank) if (gang := self._find_gang(one))}
-        return {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
+        ranks = {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
+        groups = [self._to_group(batch) for batch in batches if not self._find_gang(batch)]
+        return ranks | {name: -priority for name, priority in self._view.inherit_priorities(groups).items()}
 
     def _find_gang(self, batch: TaskBatch) -> str:
         return self._host.gang(self._to_group(batch)) if self._host.hooks.gangs else ""
@@ -260,7 +273,3 @@ class StepQueue:
         entries.sort(key=lambda entry: (ranks[entry[1].id], entry[0]))
         for _, own in groupby(entries, key=itemgetter(0)):
             yield RoundStep(Stage.EVICTED, [batch for _, batch in own])
-
-
-def _to_confirmation(stage: Stage, batch: TaskBatch) -> RoundStep:
-    return RoundStep(stage, [batch], {task.id: task.node_id for task in batch.tasks})

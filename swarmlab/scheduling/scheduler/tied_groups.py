@@ -24,7 +24,7 @@ class FollowingGroup(NamedTuple):
 
 
 def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list[FollowingGroup]]:
-    """Return {id of a partner: its followers, and theirs on the same node}. All have its priority."""
+    """Return {id of a partner: its followers, and theirs on the same node}. Soft terms tie only equal priorities."""
     members: dict[api.ServiceId, list[Group]] = {}
     for group in groups:
         members.setdefault(group.service, []).append(group)
@@ -37,7 +37,7 @@ def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list
                 and not (each.term.avoid or each.choices)
             ):
                 for partner in (one for aim in each.aims if aim != group.service for one in members.get(aim, ())):
-                    if partner.priority == group.priority:
+                    if each.term.hard or partner.priority == group.priority:
                         found.setdefault(partner.id, []).append(FollowingGroup(group, each))
     return {partner: _with_chains(partner, found) for partner in found}
 
@@ -51,6 +51,27 @@ def _with_chains(partner: str, followers: Mapping[str, Sequence[FollowingGroup]]
                 seen.add(each.group.id)
                 chain.append(each)  # The loop goes on with it.
     return chain
+
+
+def inherit_priorities(groups: Sequence[Group], view: ClusterView) -> dict[str, int]:
+    """Return {id of a partner: the higher priority of a follower that needs it}. It only affects the order."""
+    own = {group.id: group.priority for group in groups}
+    if len(set(own.values())) < 2:
+        return {}
+    partners: dict[str, list[str]] = {}
+    for partner, followers in find_followers(groups, view).items():
+        for group, _ in followers:
+            if view.capacity(group).sum() < group.count:
+                partners.setdefault(group.id, []).append(partner)
+    inherited, stack = dict[str, int](), list(partners)
+    while stack:
+        follower = stack.pop()
+        priority = inherited.get(follower, own[follower])
+        for partner in partners.get(follower, ()):
+            if inherited.get(partner, own[partner]) < priority:
+                inherited[partner] = priority
+                stack.append(partner)
+    return inherited
 
 
 def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[FollowingGroup]]) -> list[Group]:

@@ -30,7 +30,13 @@ from swarmlab.scheduling.scheduler import affinity, filters
 from swarmlab.scheduling.scheduler.pod_violations import find_pod_violations
 from swarmlab.scheduling.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
 from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
-from swarmlab.scheduling.scheduler.tied_groups import find_followers, leave_room, sort_rivals, sort_tied
+from swarmlab.scheduling.scheduler.tied_groups import (
+    find_followers,
+    inherit_priorities,
+    leave_room,
+    sort_rivals,
+    sort_tied,
+)
 from swarmlab.scheduling.scheduler.unchecked_tasks import find_rule_violations
 from swarmlab.scheduling.scheduler.view_reads import StoreReads
 
@@ -202,6 +208,10 @@ class PlacementRules(StoreReads):
         """Whether a group of the last `order_tied` must be with another one of it."""
         return bool(self._root.followers)
 
+    def inherit_priorities(self, groups: Sequence[Group]) -> Mapping[str, int]:
+        """Return `tied_groups.inherit_priorities`."""
+        return inherit_priorities(groups, self) if self.dependents else {}
+
     @property
     def has_rivals(self) -> bool:
         """Whether a service has a term of `apart`."""
@@ -318,10 +328,21 @@ class PlacementRules(StoreReads):
     def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
         return self._root.dependents
 
+    def hard_terms(self, service: api.ServiceId) -> list[ResolvedTerm]:
+        """Return the hard terms of the service itself."""
+        return [each for each in self._root.affinity_index.own_terms(service) if each.term.hard]
+
+    @property
+    def has_hard_affinity(self) -> bool:
+        """Whether a service has a hard term, or a pod has a required rule about pods."""
+        root = self._root
+        return root.affinity_index.has_hard_terms or any(
+            each.is_about_pods for _, each in root.base.pod_services.rules()
+        )
+
     def hard_choices(self, service: api.ServiceId, text: str = "") -> list[ResolvedTerm]:
         """Return each choice of the service's hard terms: of all, or of the one with this text."""
-        terms = (each for each in self._root.affinity_index.own_terms(service) if each.term.hard)
-        chosen = (each for each in terms if not text or text == format_term(each.term))
+        chosen = (each for each in self.hard_terms(service) if not text or text == format_term(each.term))
         return [choice for each in chosen for choice in each.choices or (each,)]
 
     def term_violations(self, services: Collection[api.ServiceId]) -> tuple[api.Violation, ...]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.task_states import is_excluded
 from swarmlab.scheduling.rebalancer import load_state
 from swarmlab.sim.checkers import convergence_errors, hostname, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimWorker
@@ -116,7 +117,8 @@ def unsettled_reasons(cluster: SimCluster) -> Iterator[str]:
         if view.node(worker.node_id) is not None:
             yield from _node_differences(worker, view)
     for task in view.tasks():
-        yield from _task_differences(task)
+        if not is_excluded(task):
+            yield from _task_differences(task)
     yield from _excess_history(view)
     yield from cluster.managers.unsettled_reasons()
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from swarmlab import api
 from swarmlab.laboratory.experiment.backends import RunJob, run_job
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
+from swarmlab.scheduling.facts.task_states import is_excluded
 
 if TYPE_CHECKING:
     from swarmlab.control_plane.virtual.simulation import CommittingCluster
@@ -85,7 +86,7 @@ class WaitObserver:
     def _add(self, task: api.Task, until: api.Instant | None) -> None:
         """Add a pending task, unless it got a node at the first attempt and so has no reason."""
         created = task.meta.created_at
-        if not task.status.err or until is None or created is None:
+        if not task.status.err or is_excluded(task) or until is None or created is None:
             return
         name = task.service_annotations.name
         self._times.setdefault(name, []).append((until - created) / 1e9)

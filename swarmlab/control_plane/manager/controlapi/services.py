@@ -26,6 +26,7 @@ from swarmlab.scheduling.allocator import PREDEFINED, find_network, is_ingress
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.data_nodes import parse_return
 from swarmlab.scheduling.facts.job_labels import parse_priority
+from swarmlab.scheduling.facts.task_states import is_excluded
 
 #: Most tasks that one service may ask for: so many for each node, and at least `MOST_TASKS` for nodes that join later.
 #: Each task takes about 1 KiB of every manager's memory, whether a node has room for it or not.
@@ -225,6 +226,7 @@ def _wanted_now(service: api.Service, tasks: Sequence[api.Task]) -> tuple[int, i
     spec = service.spec
     if spec.replicated is not None:
         return spec.replicated.replicas, 0
+    tasks = [task for task in tasks if not is_excluded(task)]
     if spec.global_ is not None:
         return len({task.node_id for task in tasks if task.desired_state == api.TaskState.RUNNING}), 0
     iteration = service.job_status.job_iteration if service.job_status is not None else api.Version()

@@ -16,6 +16,7 @@ from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.service_data import ServiceData
+from swarmlab.scheduling.facts.task_states import is_excluded
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.scheduler import Scheduler
@@ -78,6 +79,8 @@ class StoreCounters:
                 first is not None
                 and (after is is_now or (after.state is is_now.state and after.err == is_now.err))
                 and (before is was or (before.state is was.state and before.err == was.err))
+                and after.cause == is_now.cause
+                and before.cause == was.cause
                 and new.desired_state is new_wanted
                 and old.desired_state is old_wanted
                 and new.service_id == service
@@ -121,7 +124,7 @@ class StoreCounters:
     def _count_task(self, task: api.Task, number: int) -> None:
         state = task.status.state
         self._tasks[state] += number
-        if state <= _RUNNING and task.desired_state <= _COMPLETE and task.service_id:
+        if state <= _RUNNING and task.desired_state <= _COMPLETE and task.service_id and not is_excluded(task):
             self._wanted[task.service_id] += number
             if state == _RUNNING:
                 self._running[task.service_id] += number

@@ -42,6 +42,7 @@ class ReplicaPlayer:
         self._unstarted: dict[api.ServiceId, deque[int]] = {}
         #: {service: indexes of the replicas that have arrived and not ended, as an ordered set}
         self.present: dict[api.ServiceId, dict[int, None]] = {}
+        self._excluded: set[tuple[api.ServiceId, api.NodeId]] = set()
         #: For each kind, its tasks that have not ended, also the future ones.
         self._left: list[int] = np.bincount(trace.kind).tolist()
         #: {time: {kind: {index of a replica that ends then: its slot}}}
@@ -91,6 +92,12 @@ class ReplicaPlayer:
             self._shrinks[end] = {}
             self._control_plane.events.schedule_at(end, lambda: self._shrink(end))
         self._shrinks[end].setdefault(int(self._trace.kind[number]), {})[number] = task.slot
+
+    def on_excluded(self, task: api.Task) -> None:
+        """Count the replica of a global service as started, since its node should not run it."""
+        if (task.service_id, task.node_id) not in self._excluded:
+            self._excluded.add((task.service_id, task.node_id))
+            self.on_running(task)
 
     def _replicas(self, service_id: api.ServiceId) -> tuple[api.Service, int]:
         service = self._control_plane.view.service(service_id)

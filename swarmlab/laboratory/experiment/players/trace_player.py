@@ -26,6 +26,7 @@ from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import PREEMPTED
+from swarmlab.scheduling.facts.task_states import is_excluded
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
@@ -309,6 +310,8 @@ class TracePlayer:
                         lost.append(task)
                 elif task.status.message == PREEMPTED and change.kind is _UPDATED:
                     preempted.append(task)
+                elif is_excluded(task):
+                    self._replicas.on_excluded(task)
             elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
                 lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
         events = self._control_plane.events
@@ -318,7 +321,7 @@ class TracePlayer:
             events.schedule_at(events.now, lambda: self._requeue(preempted))
 
     def _is_pending(self, task: api.Task) -> bool:
-        if task.status.state >= _ASSIGNED:
+        if task.status.state >= _ASSIGNED or is_excluded(task):
             return False
         return bool(task.service_id) or not self._rejected[task_number(task.id)]
 

@@ -14,7 +14,7 @@ from swarmlab.scheduling.facts.data_nodes import list_remedies
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import is_pod
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, newest_task, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_excluded, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, room_of, to_group
@@ -113,12 +113,15 @@ def explain_service(
     there = Counter(task.node_id for task in tasks if occupies_node(task))
     waiting = _waiting_tasks([task for task in tasks if task.status.state <= api.TaskState.RUNNING], view, find_record)
     running = sum(task.status.state == api.TaskState.RUNNING for task in tasks)
-    wanted = to_service_view(service).replicas if not api.mode_of(service.spec).is_global else len(tasks)
+    excluded = sum(map(is_excluded, tasks))
+    wanted = len(tasks) - excluded if api.mode_of(service.spec).is_global else to_service_view(service).replicas
     group = view.register_group(replace(view.group_of(service_id), id=f"explain:{service_id}"))
     refused = view.refusals(group)
     open_nodes = int((view.capacity(group) > 0).sum())
     parts = [f"{describe_running(running, wanted)}, on {len(there)} node{'' if len(there) == 1 else 's'}"]
-    if count := sum(one.tasks for one in waiting):
+    if excluded:
+        parts.append("1 node is excluded" if excluded == 1 else f"{excluded} nodes are excluded")
+    if count := sum(one.tasks for one in waiting) - excluded:
         parts.append("1 task is pending" if count == 1 else f"{count} tasks are pending")
     parts.append(f"{open_nodes} of {len(view.nodes)} nodes could take one more")
     records = filter(None, (find_record(task.id) for task in tasks))

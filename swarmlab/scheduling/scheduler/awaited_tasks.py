@@ -1,0 +1,114 @@
+"""Finds the tasks of a step that running tasks lack as their partners, such as the replacement of their database.
+
+Each is offered first, and only the nodes that suit these followers. If that fails, it is placed like any other task.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin import Counts, Group, Ints, Placement, Refusals, ResolvedTerm, format_term, read_only
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
+from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.scheduler import affinity
+from swarmlab.scheduling.scheduler.columns.demand import list_stopping
+from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: How long a task waits for its former node to have room, or to be connected again.
+LONGEST_WAIT = api.MINUTE
+
+
+class AwaitedTask(NamedTuple):
+    """A task, and the nodes that it must avoid. Without any, it waits for a later round."""
+
+    task: api.Task
+    refusals: Sequence[Refusals]
+
+
+class _UnmetTerm(NamedTuple):
+    """A hard term of another service that a new task can satisfy."""
+
+    choice: ResolvedTerm
+    #: For each node: its domain, and the number of followers in that domain that lack a partner.
+    domains: Ints | Counts
+    followers: Ints
+
+
+def find_awaited(batch: TaskBatch, view: SchedulerView) -> Iterator[AwaitedTask]:
+    """Yield one task for each domain that lacks one and has room: its former one, or that with most followers."""
+    if batch.tasks[0].service_id not in view.dependents:
+        return
+    group = view.register_group(replace(batch.to_group(view.snapshot), count=1))
+    for task in batch.tasks:
+        if not (unmet := [*_find_unmet(group.service, view)]):
+            return
+        followers = np.sum([each.followers for each in unmet], axis=0)
+        reached = followers * view.capacity(group)
+        place, former = int(reached.argmax()), _find_former_place(task, view)
+        if former is not None and reached[former]:
+            place = former
+        elif former is not None and followers[former] > reached[place] and _may_wait(task, group, former, view):
+            yield AwaitedTask(task, ())
+            continue
+        if reached[place]:
+            yield AwaitedTask(task, [_refuse_others(each, place, view) for each in unmet if each.followers[place]])
+            view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
+
+
+def _find_unmet(service: api.ServiceId, view: SchedulerView) -> Iterator[_UnmetTerm]:
+    for owner in view.dependents[service]:
+        for resolved in view.hard_terms(owner) if owner != service else ():
+            for choice in resolved.choices or (resolved,):
+                if choice.term.avoid or service not in choice.aims or not choice.term.symmetric:
+                    continue
+                stranded = _count_stranded(resolved, view)
+                if stranded.any():
+                    _, domains = affinity.tasks_per_domain((), choice.term, view.table)
+                    yield _UnmetTerm(choice, domains, np.bincount(domains, stranded).astype(np.int64)[domains])
+
+
+def _count_stranded(resolved: ResolvedTerm, view: SchedulerView) -> Counts:
+    """Return, for each node that keeps its tasks, how many of them violate the term."""
+    stranded: Counts = view.table.tasks_of(resolved.owner) * ~affinity.keep_mask_any(resolved, view.table)
+    for place in np.flatnonzero(stranded).tolist():
+        if not api.hosts_tasks(view.snapshot.node(view.nodes.ids[place])):
+            stranded[place] = 0
+    return stranded
+
+
+def _find_former_place(task: api.Task, view: SchedulerView) -> int | None:
+    """Return the place of its predecessor, or else of the last task of its slot that had a node."""
+    slot = tasks_at(view.snapshot, SlotKey(task.service_id, task.slot))
+    for old in (view.snapshot.task(predecessor_of(task)), *reversed(slot)):
+        if old is not None and old.node_id:
+            return view.nodes.index(old.node_id)
+    return None
+
+
+def _may_wait(task: api.Task, group: Group, place: int, view: SchedulerView) -> bool:
+    return view.now < api.after(created_at(task), LONGEST_WAIT) and will_take(view, group, place)
+
+
+def _refuse_others(unmet: _UnmetTerm, place: int, view: SchedulerView) -> Refusals:
+    choice = unmet.choice
+    reason = f"{view.services[choice.owner].name} needs it elsewhere ({format_term(choice.term)})"
+    return Refusals(read_only(unmet.domains != unmet.domains[place]), reason, plugin=choice.plugin)
+
+
+def will_take(view: SchedulerView, group: Group, place: int) -> bool:
+    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
+    node = view.snapshot.node(view.nodes.ids[place])
+    assert node is not None, "every place of the table is a node of the view"
+    stopping = list_stopping(view.snapshot.tasks_on(node.id))
+    is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
+    may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
+    if not (stopping or may_be_ready):
+        return False
+    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
+    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
+    passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
+    return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])

@@ -1,0 +1,181 @@
+"""Hard rules as an operator meets them: partners stay together, and global services skip the excluded nodes."""
+
+from contextlib import ExitStack
+
+import pytest
+from across.simulated_swarm import SimulatedSwarm
+
+from swarmlab import api
+
+PLUGIN = '''
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(task, node):
+    """the node is reserved"""
+    return task.image != "banned" and "reserved" not in node.labels
+
+@hookimpl
+def swarmlab_score(node):
+    return -len(node.tasks)
+'''
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Return a function that starts three nodes of 4 CPUs. By its score, a task would leave its partners."""
+    (tmp_path / "mine.py").write_text(PLUGIN)
+    with ExitStack() as stack:
+        flags = f"--plugin {tmp_path}/mine.py"
+        yield lambda more="": stack.enter_context(SimulatedSwarm(tmp_path / "s", f"{flags} {more}"))
+
+
+def create_pair(swarm, db="", term="service==db"):
+    swarm.type(f"service create --name db {db} app", f"service create --name web --replicas 2 --affinity '{term}' app")
+    return swarm.running("db")
+
+
+@pytest.mark.parametrize(
+    ("db", "term", "stays"),
+    [
+        ("--reserve-cpu 3", "service==db", True),
+        ("--reserve-cpu 2 --update-order start-first", "service==db", True),
+        ("--reserve-cpu 3 --update-order start-first", "service==db", False),
+        ("--publish mode=host,published=80,target=80", "service==db", True),
+        ("", "service==cache else service==db", True),
+        ("", "service==db else any", False),
+        ("", "service==db symmetric=no", False),
+    ],
+)
+def test_an_update_keeps_a_required_partner_if_it_fits(start, db, term, stays):
+    swarm = start()
+    before = create_pair(swarm, db, term)
+    swarm.type("service update --image app:2 db")
+    assert [task.spec.container.image for task in swarm.tasks("db")] == ["app:2"]
+    assert (swarm.running("db") == before) == stays
+    assert ("web" in swarm.run("violations").out) == (not stays and "any" not in term)
+
+
+@pytest.mark.parametrize(("stop", "stays"), [("50s", True), ("3m", False)])
+def test_a_partner_waits_a_minute_for_the_room_of_a_stopping_task(start, stop, stays):
+    swarm = start()
+    swarm.model("db", "app", stop=stop)
+    before = create_pair(swarm, "--reserve-cpu 3 --stop-grace-period 5m")
+    swarm.type("service scale db=0", "service scale db=1")
+    swarm.pass_time("70s")
+    assert len(swarm.tasks("db")) == 1
+    assert (swarm.running("db") == before) == stays
+
+
+@pytest.mark.parametrize("priority", [0, 1])
+def test_only_a_higher_priority_takes_the_room_of_a_crashed_partner(start, priority):
+    swarm = start()
+    swarm.model("db", "app", exit_code=1, run="5m")
+    [node] = create_pair(swarm, "--reserve-cpu 3")
+    rules = f"--constraint node.hostname=={node} --label swarmlab.priority={priority}"
+    swarm.type(f"service create --name rival --reserve-cpu 3 {rules} app")
+    swarm.pass_time("6m")
+    assert len(swarm.tasks("db")) == 1
+    assert swarm.running("rival" if priority else "db") == {node: 1}
+
+
+@pytest.mark.parametrize("gang", ["", "--label swarmlab.gang=a"])
+def test_one_replica_of_a_recreated_partner_joins_its_followers(start, gang):
+    swarm = start("--plugin gang")
+    [node] = create_pair(swarm)
+    swarm.type("service rm db", f"service create --name db --replicas 2 {gang} app")
+    assert len(swarm.tasks("db")) == 2
+    assert swarm.running("db")[node] == 1
+
+
+@pytest.mark.parametrize("strategy", ["spread", "binpack", "optimal", "rebalance", "random"])
+@pytest.mark.parametrize("priorities", [(0, 9), (9, 5)])
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_partners_with_different_priorities_get_the_node_with_room_for_both(tmp_path, strategy, priorities, is_drained):
+    with SimulatedSwarm(tmp_path / "s", f"--strategy {strategy}", workers=4) as swarm:
+        for node, replicas, cpus in (("w1", 1, 2), ("w2", 1, 2), ("w3", 3, 0)):
+            rules = f"--replicas {replicas} --reserve-cpu {cpus} --constraint node.hostname=={node}"
+            swarm.type(f"service create --name on-{node} {rules} app", f"node update --availability pause {node}")
+        create = "service create --name {} --reserve-cpu 2 --label swarmlab.priority={} {} app"
+        lines = [create.format("web", priorities[1], "--affinity service==db"), create.format("db", priorities[0], "")]
+        change = [*(f"node update --availability active w{at}" for at in "123"), "node update --availability drain w4"]
+        if is_drained:
+            swarm.type(*lines, *change)
+        else:
+            swarm.type(*change, *lines)
+        assert swarm.running("db") == swarm.running("web") == {"w3": 1}
+
+
+def test_a_partner_takes_the_turn_of_its_follower(start):
+    swarm = start()
+    swarm.type("node update --label-add reserved=1 w1", *(f"node update --availability pause w{at}" for at in "23"))
+    create = "service create --name {} --reserve-cpu 2 --label swarmlab.priority={} {} app"
+    swarm.type(create.format("web", 9, "--affinity service==db"), create.format("db", 0, ""))
+    swarm.type(create.format("rival", 5, "--constraint node.hostname==w2"), "node update --availability active w2")
+    assert swarm.running("db") == swarm.running("web") == {"w2": 1}
+
+
+def create_global(swarm, flags=""):
+    swarm.type("node update --label-add reserved=1 w2", f"service create --name logs --mode global {flags} app")
+
+
+def list_images(swarm):
+    return sorted(task.spec.container.image for task in swarm.tasks("logs"))
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_nothing_waits_for_an_excluded_node(start, order):
+    swarm = start()
+    create_global(swarm, f"--update-order {order}")
+    swarm.type("service update --image app:2 logs", "node update --availability pause w2")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.COMPLETED
+    assert len(swarm.pending("logs")) == 1
+    assert " 2/2 " in swarm.type("service ls")
+    assert "1 node is excluded; " in swarm.type("explain logs")
+    assert "logs" not in swarm.run("doctor").out
+    assert "2 of 2 tasks running" in swarm.run("service update --wait --timeout 1s --label-add a=b logs").err
+    swarm.type("node update --availability active --label-rm reserved w2")
+    assert list_images(swarm) == ["app:2"] * 3
+
+
+def test_a_node_is_excluded_even_if_all_nodes_are_full(start):
+    swarm = start()
+    swarm.type("service create --name big --reserve-cpu 3 --constraint node.hostname==w2 app")
+    create_global(swarm, "--reserve-cpu 3")
+    assert " 2/2 " in swarm.type("service ls")
+    swarm.type("node update --label-rm reserved w2")
+    assert " 2/3 " in swarm.type("service ls")
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_a_later_exclusion_stops_no_task_and_blocks_no_update(start, order):
+    swarm = start()
+    swarm.type(f"service create --name logs --mode global --update-order {order} app")
+    swarm.type("node update --label-add reserved=1 w2", "service update --image app:2 --update-monitor 5m logs")
+    assert "blocked" not in swarm.type("service ls")
+    swarm.in_server(lambda: (swarm.cluster.managers.crash_leader(), swarm.cluster.managers.start_all()))
+    swarm.pass_time("20m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.COMPLETED
+    assert list_images(swarm) == ["app", "app:2", "app:2"]
+    waited = swarm.run("service update --wait --timeout 1s --label-add a=b logs")
+    assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (0, True)
+    swarm.type("node update --label-rm reserved w2")
+    assert list_images(swarm) == ["app:2"] * 3
+
+
+def test_a_filter_that_rejects_every_node_excludes_none(start):
+    swarm = start()
+    swarm.type("service create --name logs --mode global app", "service update --image banned logs")
+    swarm.type("node update --availability drain w3", "service create --name other --mode global banned")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.PAUSED
+    assert list_images(swarm) == ["app"] * 2
+    assert " 0/2 " in swarm.type("service ls")
+
+
+def test_a_global_job_completes_without_an_excluded_node(start):
+    swarm = start()
+    swarm.model("prune", "app", run="1s")
+    swarm.type("node update --label-add reserved=1 w2", "service create --name prune --mode global-job app")
+    assert "(2/2 completed)" in swarm.type("service ls")
