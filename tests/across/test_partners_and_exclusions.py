@@ -6,6 +6,7 @@ import pytest
 from across.simulated_swarm import SimulatedSwarm
 
 from swarmlab import api
+from swarmlab.cli.run.live_view import pending_lines
 
 PLUGIN = '''
 from swarmlab.plugin import hookimpl
@@ -134,6 +135,7 @@ def test_nothing_waits_for_an_excluded_node(start, order):
     assert " 2/2 " in swarm.type("service ls")
     assert "1 node is excluded; " in swarm.type("explain logs")
     assert "logs" not in swarm.run("doctor").out
+    assert (swarm.cluster.count_waiting(), pending_lines(swarm.view)) == (0, [])
     assert "2 of 2 tasks running" in swarm.run("service update --wait --timeout 1s --label-add a=b logs").err
     swarm.type("node update --availability active --label-rm reserved w2")
     assert list_images(swarm) == ["app:2"] * 3
@@ -161,6 +163,7 @@ def test_a_later_exclusion_stops_no_task_and_blocks_no_update(start, order):
     waited = swarm.run("service update --wait --timeout 1s --label-add a=b logs")
     assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (0, True)
     swarm.type("node update --label-rm reserved w2")
+    swarm.pass_time("10s")
     assert list_images(swarm) == ["app:2"] * 3
 
 
@@ -179,3 +182,56 @@ def test_a_global_job_completes_without_an_excluded_node(start):
     swarm.model("prune", "app", run="1s")
     swarm.type("node update --label-add reserved=1 w2", "service create --name prune --mode global-job app")
     assert "(2/2 completed)" in swarm.type("service ls")
+
+
+def test_a_global_job_takes_turns_in_a_zone(start):
+    swarm = start()
+    swarm.model("prune", "app", run="1s")
+    swarm.type("service create --name prune --mode global-job --affinity 'service!=self domain=zone' app")
+    swarm.pass_time("20s")
+    assert "(3/3 completed)" in swarm.type("service ls")
+
+
+def test_exclusions_last_while_the_only_other_node_is_paused(start):
+    swarm = start()
+    create_global(swarm, "--affinity node.hostname==w3")
+    swarm.type("node update --availability pause w3")
+    assert " 1/1 " in swarm.type("service ls")
+
+
+def test_an_update_that_reaches_no_node_fails(start):
+    swarm = start()
+    swarm.type("service create --name logs --mode global --update-order start-first app")
+    swarm.type("service update --affinity-add 'service!=self domain=zone' --image app:2 logs")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.PAUSED
+    assert swarm.run("service update --wait --timeout 200ms --label-add a=b logs").code == 3
+
+
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+def test_a_paused_update_stays_off_nodes_that_are_accepted_again(start, order):
+    swarm = start()
+    swarm.model("logs", "bad", exit_code=1, run="2s")
+    swarm.type(f"service create --name logs --mode global --update-order {order} --update-parallelism 0 app")
+    swarm.type(*(f"node update --label-add reserved=1 w{at}" for at in "12"), "service update --image bad logs")
+    swarm.type(*(f"node update --label-rm reserved w{at}" for at in "12"))
+    swarm.pass_time("1m")
+    assert list_images(swarm).count("app") == 2
+
+
+def test_two_partners_of_one_round_join_different_followers(start):
+    swarm = start()
+    swarm.type(*(f"service create --name {name} --label role=db app" for name in "ab"))
+    swarm.type("service create --name web --replicas 2 --affinity service.labels.role==db app")
+    swarm.type("service scale a=0 b=0", "service scale a=1 b=1")
+    assert swarm.running("a") | swarm.running("b") == swarm.running("web")
+    assert len(swarm.running("web")) == 2
+
+
+def test_a_higher_priority_with_room_elsewhere_leaves_the_node_to_a_partner(tmp_path):
+    with SimulatedSwarm(tmp_path / "s", "--strategy binpack") as swarm:
+        before = create_pair(swarm, "--reserve-cpu 2")
+        swarm.type("service update --reserve-cpu 0.5 web", "service scale db=0")
+        swarm.type("service create --name rival --replicas 0 --reserve-cpu 2 --label swarmlab.priority=1 app")
+        swarm.type("service scale db=1 rival=1")
+        assert (swarm.running("db"), len(swarm.tasks("rival"))) == (before, 1)

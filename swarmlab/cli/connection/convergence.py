@@ -206,9 +206,7 @@ async def service_converged(
     everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
     _check_update(service, everything, rolled_back=rolled_back)
     mode = api.mode_of(service.spec)
-    excluded = {
-        task.node_id for task in everything if is_excluded(task) and task.desired_state <= api.TaskState.COMPLETE
-    }
+    excluded = {task.node_id for task in everything if is_excluded(task)}
     outdated = sum(_runs(task) and task.node_id in excluded for task in everything)
     everything = tuple(task for task in everything if task.node_id not in excluded)
     if mode.is_job:
@@ -247,6 +245,8 @@ async def service_converged(
         text += f", {len(complete)} ended with exit code 0"
     missing = wanted - len(alive) - len(complete)
     _check_ended(text, [task for task in ended if task not in complete and not has_finished(task)], missing)
+    if wanted == 0 and outdated:
+        return ConvergenceStatus(False, text)
     if wanted == 0 and mode.is_global:
         is_old = _age(service.meta.updated_at or service.meta.created_at) >= _EMPTY
         return ConvergenceStatus(

@@ -20,7 +20,7 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data, to_replica_data
-from swarmlab.scheduling.facts.task_states import created_at, is_pending, reservations
+from swarmlab.scheduling.facts.task_states import created_at, is_excluded, is_pending, reservations
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
@@ -332,7 +332,7 @@ class _IntervalCounter:
             ):
                 self._placements += 1
                 self._moves += MOVE_FROM in task.annotations.labels
-                created = task.meta.created_at or 0
+                created = (task.status.timestamp if is_excluded(old) else task.meta.created_at) or 0
                 self._waits.append(max(0, (task.status.timestamp or created) - created) / 1e9)
 
     def sample(self, until: api.Instant, view: Snapshot) -> None:

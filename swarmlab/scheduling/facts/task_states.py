@@ -130,7 +130,7 @@ def waits_for_room(task: api.Task) -> bool:
 def is_excluded(task: api.Task) -> bool:
     """Return whether the task only stands by on a node that its global service should not run on. Nothing awaits it."""
     cause = task.status.cause
-    return cause is not None and cause.code == EXCLUDED
+    return cause is not None and cause.code == EXCLUDED and is_live(task)
 
 
 def is_pending(task: api.Task) -> bool:

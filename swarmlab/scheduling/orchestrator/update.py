@@ -150,8 +150,8 @@ class Rollout:
                 self._fail(first.id)
             last = mine[-1]
             if self._may_park(last, tasks, context.view):
-                self._running_since.setdefault(last.id, None)
-                self._parked.add(last.id)
+                self._begin(key, last)
+                self._parked.add(self._active.pop(key))
             elif last.status.state < api.TaskState.RUNNING and is_live(last):
                 self._begin(key, last)
             elif last.status.state == api.TaskState.RUNNING or _has_succeeded(last):
@@ -261,7 +261,7 @@ class Rollout:
             if not task:
                 if self._cooling.get(key, now + 1) <= now:
                     del self._cooling[key]
-            elif self._active.get(key) == task:
+            elif self._awaits(key, task):
                 self._fail(task, f"no start within {api.format_duration(self._timeout)} of task")
                 self._end(key, now)
 
@@ -276,7 +276,13 @@ class Rollout:
         return end if first is None else min(first, end)
 
     def _is_due(self, at: api.Instant, key: SlotKey, task: api.TaskId) -> bool:
-        return self._active.get(key) == task if task else self._cooling.get(key) == at
+        return self._awaits(key, task) if task else self._cooling.get(key) == at
+
+    def _awaits(self, key: SlotKey, task: api.TaskId) -> bool:
+        """Return whether the task must start in time. One on an excluded node must, unless another one has."""
+        if key.node and task in self._parked:
+            return self._last_done is None and not self._has_clean_task
+        return self._active.get(key) == task
 
     def slots_to_start(self) -> list[SlotKey]:
         """Return the slots to begin now, in order."""

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Counts, Group, Ints, Placement, Refusals, ResolvedTerm, format_term, read_only
+from swarmlab.plugin import Counts, Group, Host, Ints, Placement, Refusals, ResolvedTerm, format_term, read_only
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity
@@ -25,6 +25,7 @@ LONGEST_WAIT = api.MINUTE
 class AwaitedTask(NamedTuple):
     """A task, and the nodes that it must avoid. Without any, it waits for a later round."""
 
+    batch: TaskBatch
     task: api.Task
     refusals: Sequence[Refusals]
 
@@ -38,29 +39,58 @@ class _UnmetTerm(NamedTuple):
     followers: Ints
 
 
-def find_awaited(batch: TaskBatch, view: SchedulerView) -> Iterator[AwaitedTask]:
-    """Yield one task for each domain that lacks one and has room: its former one, or that with most followers."""
-    if batch.tasks[0].service_id not in view.dependents:
-        return
-    group = view.register_group(replace(batch.to_group(view.snapshot), count=1))
+def find_awaited(
+    batches: Sequence[TaskBatch], view: SchedulerView, host: Host
+) -> tuple[list[AwaitedTask], list[TaskBatch]]:
+    """Return one task for each domain that lacks one and has room, and the batches that may not come after these."""
+    groups = {batch.id: view.register_group(batch.to_group(view.snapshot)) for batch in batches}
+    batches = sorted(batches, key=lambda batch: -groups[batch.id].priority)
+    awaited, after = list[AwaitedTask](), view
+    for batch in batches:
+        after = _add_awaited(batch, replace(groups[batch.id], count=1), after, awaited)
+    if not awaited:
+        return [], []
+    gangs = {host.gang(groups[each.batch.id]) for each in awaited} - {""}
+    lowest = groups[awaited[-1].batch.id].priority
+    higher = [groups[batch.id] for batch in batches if groups[batch.id].priority > lowest]
+    first = {group.id for group in groups.values() if host.gang(group) in gangs}
+    if _count_fitting(higher, after) < _count_fitting(higher, view):
+        first.update(group.id for group in higher)
+    return awaited, [batch for batch in batches if batch.id in first]
+
+
+def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: list[AwaitedTask]) -> SchedulerView:
+    """Give each task its former domain, or else that with most followers. Return the branch with these tasks."""
     for task in batch.tasks:
         if not (unmet := [*_find_unmet(group.service, view)]):
-            return
+            break
         followers = np.sum([each.followers for each in unmet], axis=0)
         reached = followers * view.capacity(group)
         place, former = int(reached.argmax()), _find_former_place(task, view)
         if former is not None and reached[former]:
             place = former
         elif former is not None and followers[former] > reached[place] and _may_wait(task, group, former, view):
-            yield AwaitedTask(task, ())
+            awaited.append(AwaitedTask(batch, task, ()))
             continue
         if reached[place]:
-            yield AwaitedTask(task, [_refuse_others(each, place, view) for each in unmet if each.followers[place]])
+            refusals = [_refuse_others(each, place, view) for each in unmet if each.followers[place]]
+            awaited.append(AwaitedTask(batch, task, refusals))
             view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
+    return view
+
+
+def _count_fitting(groups: Sequence[Group], view: SchedulerView) -> int:
+    """Return how many tasks get a node by first fit."""
+    total = 0
+    for group in groups:
+        counts = np.diff(np.minimum(view.capacity(group).cumsum(), group.count), prepend=0)
+        view = view.after(Placement.of(group.id, counts))
+        total += int(counts.sum())
+    return total
 
 
 def _find_unmet(service: api.ServiceId, view: SchedulerView) -> Iterator[_UnmetTerm]:
-    for owner in view.dependents[service]:
+    for owner in view.dependents.get(service, ()):
         for resolved in view.hard_terms(owner) if owner != service else ():
             for choice in resolved.choices or (resolved,):
                 if choice.term.avoid or service not in choice.aims or not choice.term.symmetric:

@@ -4,28 +4,47 @@ Only the scheduler knows filters and affinity terms, and their answers can chang
 pending, with the cause `EXCLUDED`. All other code reads that through `is_excluded`.
 """
 
+from collections.abc import Sequence
+
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Placement, Reservation
+from swarmlab.scheduling.facts.task_states import is_excluded
+from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity, filters
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
-def find_excluded(group: Group, view: SchedulerView) -> Flags:
-    """Return the nodes that a filter or a hard term refuses; none if they leave the service no node at all."""
+def find_excluded(group: Group, tasks: Sequence[tuple[api.Task, int]], view: SchedulerView) -> set[api.TaskId]:
+    """Return the tasks whose nodes a filter or a hard term refuses. None is added if the service has no other node."""
     if not view.needs_filters(group):
         group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))  # Filters are always called for this.
-    allowed, refused = filters.allowed_nodes(group, view.table), _find_refused(group, view)
-    if (allowed & ~refused).any():
-        return refused
+    refused, earlier, further = _find_refused(group, view), set(), set()
+    for task, place in tasks:
+        if is_excluded(task) and (refused[place] or not view.nodes.ready[place]):  # Filters judge only ready nodes.
+            earlier.add(task.id)
+        elif refused[place]:
+            further.add(task.id)
+    return earlier | further if further and _leaves_a_node(group, view) else earlier
+
+
+def is_passed_over(task: api.Task, view: SchedulerView) -> bool:
+    """Return whether an update has gone on without this successor. It must not replace its predecessor unwatched."""
+    return is_excluded(task) and predecessor_of(task) in view.replaced_tasks
+
+
+def _leaves_a_node(group: Group, view: SchedulerView) -> bool:
+    allowed = filters.allowed_nodes(group, view.table)
+    if (allowed & ~_find_refused(group, view)).any():
+        return True
     # A rule such as "one in each zone" refuses all nodes once it is fulfilled.
     counts = view.table.tasks_of(group.service).astype(np.int64)
     places = np.flatnonzero(counts)
     own = view.register_group(replace(group, id=f"own:{group.id}", reservation=Reservation(), host_ports=()))
     without = view.after(Placement(own.id, places, -counts[places]))
-    return refused if (allowed & ~_find_refused(group, without)).any() else np.zeros_like(refused)
+    return bool((allowed & ~_find_refused(group, without)).any())
 
 
 def _find_refused(group: Group, view: SchedulerView) -> Flags:

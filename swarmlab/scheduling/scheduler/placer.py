@@ -1,14 +1,14 @@
 """Assigns the tasks of a step: checks their given nodes, or calls the strategies."""
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import cache, partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host, Placement, Refusals, Strategy, StrategyPlan, read_only
+from swarmlab.plugin import Group, Host, Ints, Placement, Refusals, Strategy, StrategyPlan, read_only
 from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
@@ -16,6 +16,7 @@ from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.awaited_tasks import find_awaited
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
+from swarmlab.scheduling.scheduler.excluded_nodes import is_passed_over
 from swarmlab.scheduling.scheduler.filters import allowed_nodes
 from swarmlab.scheduling.scheduler.gangs import GangPlan, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
@@ -67,20 +68,30 @@ class StepPlacer:
         """Assign each task to its given node, if that takes it."""
         [batch], view, taken = step.batches, self._changes.view, Counter[int]()
         group, places = view.register_group(batch.to_group(self._snapshot)), dict[api.TaskId, int]()
+        find_room = cache(partial(self._find_room, group, step.nodes.values()))
         for task in batch.tasks:
-            if (place := view.nodes.index(step.nodes[task.id])) is None:
+            if (place := view.nodes.index(step.nodes[task.id])) is None or is_passed_over(task, view):
                 continue
             if step.stage is Stage.DATA:
                 fits = not (step.returns[task.id].needs_gang or any(each.mask[place] for each in view.refusals(group)))
             elif step.stage is Stage.MOVES:
                 fits = view.takes_move(group, place, goes_ahead=MOVE_AHEAD in task.annotations.labels)
             else:
-                fits = view.capacity(group)[place] > taken[place] and (not group.job or view.needs_filters(group))
+                fits = find_room()[place] > taken[place] and (not group.job or view.needs_filters(group))
             if fits:
                 places[task.id], taken[place] = place, taken[place] + 1
         if places:
             self._changes.assign_given(group, batch, places)
         return [UnplacedTasks(group, batch.without(places))] if len(places) < len(batch.tasks) else []
+
+    def _find_room(self, group: Group, nodes: Iterable[api.NodeId]) -> Ints:
+        """Return the capacity of the nodes. What a rule allows in a domain is split only among these."""
+        view = self._changes.view
+        if group.count == 1 or not view.has_counting_rules(group.service):
+            return view.capacity(group)
+        others = Refusals(read_only(~view.table.base.to_flags(nodes)), "no task is meant for it")
+        with view.refusing([others]) as branch:
+            return branch.capacity(group)
 
     def plan(self, step: RoundStep) -> list[UnplacedTasks]:
         """Have the strategies place the tasks. Replicas with a common volume get a node each, while there are any."""
@@ -110,9 +121,9 @@ class StepPlacer:
         """Place the tasks that running tasks lack as their partners. Return those that are still to be planned."""
         changes = self._changes
         with changes.view.refusing([], closed) as view:
-            awaited = [(batch, each) for batch in batches for each in find_awaited(batch, view)]
+            awaited, preceding = find_awaited(batches, view, self._host)
         first, refusals, done = list[TaskBatch](), dict[str, list[Refusals]](), set[api.TaskId]()
-        for batch, (task, elsewhere) in awaited:
+        for batch, task, elsewhere in awaited:
             if elsewhere:
                 first.append(TaskBatch(f"{batch.id}/awaited/{task.id}", (task,), (task.id,), batch.is_apart))
                 refusals[first[-1].id] = [*closed.get(batch.id, ()), *elsewhere]
@@ -120,25 +131,14 @@ class StepPlacer:
                 done.add(task.id)
                 self.delays.append(api.SECOND)
         if first:
-            taken, earlier = {each.task.id for _, each in awaited}, len(changes.placed)
-            for batch in self._list_preceding(first, batches):
+            taken, earlier = {each.task.id for each in awaited}, len(changes.placed)
+            for batch in preceding:
                 first.append(replace(batch.without(taken), id=f"{batch.id}/first"))
                 refusals[first[-1].id] = closed.get(batch.id, [])
             with changes.refusing([], refusals):
                 self._call_strategies(Stage.VACATED, first)  # As there, nothing holds their places.
             done.update(name for names, _ in changes.placed[earlier:] for name in names)
         return [batch.without(done) for batch in batches] if done else batches
-
-    def _list_preceding(self, awaited: Sequence[TaskBatch], batches: Sequence[TaskBatch]) -> list[TaskBatch]:
-        """Return the batches that may not come after the awaited ones: their gangs, and higher priorities."""
-        groups = [batch.to_group(self._snapshot) for batch in awaited]
-        lowest, gangs = min(group.priority for group in groups), set(map(self._host.gang, groups)) - {""}
-        found = []
-        for batch in batches:
-            group = batch.to_group(self._snapshot)
-            if group.priority > lowest or self._host.gang(group) in gangs:
-                found.append(batch)
-        return found
 
     def _find_unsuitable(self, batch: TaskBatch, followers: Sequence[TaskBatch]) -> Refusals:
         """Return the nodes that take the batch, but not its followers too. One that leaves too few nodes is ignored."""

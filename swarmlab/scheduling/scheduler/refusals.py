@@ -10,12 +10,12 @@ from swarmlab.api.defaults import is_one_shot
 from swarmlab.plugin import Group, Placement, Refusals
 from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
 from swarmlab.scheduling.facts.pending_causes import DATA, DATA_BLOCKED, PREDECESSOR, VOLUME_TAKEN
-from swarmlab.scheduling.facts.task_states import EXCLUDED, created_at, is_excluded, is_updating
+from swarmlab.scheduling.facts.task_states import EXCLUDED, created_at, is_updating
 from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler import awaited_tasks
 from swarmlab.scheduling.scheduler.claims import REPLACING, Claim, is_large_enough, to_held_group
 from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
-from swarmlab.scheduling.scheduler.excluded_nodes import find_excluded
+from swarmlab.scheduling.scheduler.excluded_nodes import find_excluded, is_passed_over
 from swarmlab.scheduling.scheduler.filters import (
     CONSTRAINTS,
     DRIVER,
@@ -49,6 +49,12 @@ class GivesUp(NamedTuple):
     why: str
 
 
+class MissedTurn(NamedTuple):
+    """The node of a successor is no longer excluded. It ends, and the orchestrator updates its slot as a late one."""
+
+    task: api.Task
+
+
 class NeedsStop(NamedTuple):
     """No node takes a stop-first successor while `old` runs. `place`: the only one that it may get."""
 
@@ -58,7 +64,7 @@ class NeedsStop(NamedTuple):
 
 
 #: A `DataReturn` goes on to `Stage.JOINT`.
-RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | NeedsStop
+RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | MissedTurn | NeedsStop
 
 
 class RefusalRules(NamedTuple):
@@ -104,16 +110,18 @@ class RefusalRules(NamedTuple):
 
     def _judge_preassigned(self, group: Group, tasks: Sequence[api.Task]) -> Iterator[RefusalOutcome]:
         view = self.view
-        refusals, excluded = view.refusals(group), find_excluded(group, view)
+        # Without its node, a task is gone soon, too.
+        placed = [(task, at) for task in tasks if (at := view.nodes.index(task.node_id)) is not None]
+        refusals, excluded = view.refusals(group), find_excluded(group, placed, view) if group.service else ()
         by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
-        for task in tasks:
-            if (place := view.nodes.index(task.node_id)) is None:
-                continue  # The task is gone soon, too.
-            # Filters do not judge a node that takes no tasks.
-            stands_by = excluded[place] if view.nodes.ready[place] else is_excluded(task)
-            cause = EXCLUDED if stands_by and task.service_id else ""
+        for task, place in placed:
+            cause = EXCLUDED if task.id in excluded else ""
+            if not cause and is_passed_over(task, view):
+                yield MissedTurn(task)
+                continue
             by_cause.setdefault(cause, []).append((task, refusal_reason(refusals, place)))
-            yield from self._find_stop(task, group, place)
+            if not cause:
+                yield from self._find_stop(task, group, place)
         for cause, pairs in by_cause.items():
             waiting, reasons = zip(*pairs, strict=True)
             yield StaysPending(group, waiting, reasons, count_shortages(refusals), cause=cause)

@@ -19,6 +19,7 @@ from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks
 from swarmlab.scheduling.scheduler.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.refusals import (
     GivesUp,
+    MissedTurn,
     NeedsStop,
     RefusalOutcome,
     RefusalRules,
@@ -115,6 +116,8 @@ class SchedulingRound:
                 self.changes.displaced[task.id] = steps.returns.pop(task.id).home.node, why
             case GivesUp(task, why):
                 self.changes.drop_move(task, why)
+            case MissedTurn(task):
+                self.changes.stop_tasks([task])
             case NeedsStop():
                 self._blocked.append(outcome)
             case TriesLater(at) if at is not None:

@@ -108,7 +108,7 @@ class RoundChanges:
             self.records.append(Record("ended", {"task": task.id, "service": task.service_annotations.name}))
 
     def stop_tasks(self, tasks: Iterable[api.Task]) -> None:
-        """Shut down running tasks."""
+        """Shut down tasks."""
         self.actions += [(api.Update(replace(task, desired_state=api.TaskState.SHUTDOWN)),) for task in tasks]
 
     def drop_move(self, task: api.Task, why: str) -> None:

@@ -61,6 +61,9 @@ def test_a_group_that_moves_may_be_apart_for_ten_minutes(run, is_interrupted):
         events.append({"at": "3m", "rebalance-pause": "test"})
     site = a_site("service==db", events, nodes=1, cpus=2, update={"delay": "2m"})
     site["services"]["fixed"] = {"cpus": 8}
+    site["services"]["other"] = {"replicas": 2, "cpus": 0.1}
+    site["events"].append({"at": "19m", "update": {"other": {"replicas": 2, "cpus": 99}}})
+    site["services"]["other"]["labels"] = {"swarmlab.rebalance": "never"}
     site["services"]["db"]["labels"] = {"swarmlab.rebalance.allow": "one-replica"}
     metrics = run("sim run --strategy rebalance", site)["metrics"]
     assert metrics["moves"] == (2 if is_interrupted else 3)
@@ -80,6 +83,7 @@ def test_the_time_on_an_excluded_node_is_no_pending_time(run):
         "node.labels.a==b", [{"at": at, "label": {node: {"a": "b"}}} for at, node in (("2s", "w1"), ("9m", "w2"))]
     )
     site["services"]["web"] = {"mode": "global", "labels": site["services"]["web"]["labels"]}
+    site["events"].append({"at": "15m", "expect": {"settle": "1m"}})
     metrics = run("sim run", site)["metrics"]
-    assert (metrics["placed"], metrics["unfinished"]) == (3, 0)
+    assert (metrics["placed"], metrics["unfinished"], metrics["unmet"]) == (3, 0, 0)
     assert metrics["pending_seconds_p99"] < 3

@@ -136,7 +136,7 @@ class StoreCounters:
         before, state, since = old.status.state, new.status.state, new.meta.created_at
         if before == state:
             return
-        if since is not None and before < _ASSIGNED <= state <= _RUNNING:
+        if since is not None and before < _ASSIGNED <= state <= _RUNNING and not is_excluded(old):
             self._registry.observe("swarmlab_scheduler_wait_duration_seconds", (now - since) / 1e9, number=number)
         if since is not None and state == _RUNNING:
             self._registry.observe("swarmlab_task_start_duration_seconds", (now - since) / 1e9, number=number)

@@ -79,7 +79,7 @@ class ReplicaPlayer:
     def on_running(self, task: api.Task) -> None:
         """Begin the lifetime of a replica. A replacement has none of its own: that of the lost replica continues."""
         unstarted = self._unstarted.get(task.service_id)
-        if not unstarted:
+        if not unstarted or (task.service_id, task.node_id) in self._excluded:
             return
         number = unstarted.popleft()
         lifetime = int(self._trace.lifetime[number])
@@ -95,9 +95,8 @@ class ReplicaPlayer:
 
     def on_excluded(self, task: api.Task) -> None:
         """Count the replica of a global service as started, since its node should not run it."""
-        if (task.service_id, task.node_id) not in self._excluded:
-            self._excluded.add((task.service_id, task.node_id))
-            self.on_running(task)
+        self.on_running(task)
+        self._excluded.add((task.service_id, task.node_id))
 
     def _replicas(self, service_id: api.ServiceId) -> tuple[api.Service, int]:
         service = self._control_plane.view.service(service_id)
