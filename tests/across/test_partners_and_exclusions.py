@@ -160,6 +160,7 @@ def test_a_later_exclusion_stops_no_task_and_blocks_no_update(start, order):
     swarm.pass_time("20m")
     assert swarm.service("logs").update_status.state is api.UpdateState.COMPLETED
     assert list_images(swarm) == ["app", "app:2", "app:2"]
+    assert "keeps an old version" in swarm.run("doctor").out
     waited = swarm.run("service update --wait --timeout 1s --label-add a=b logs")
     assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (0, True)
     swarm.type("node update --label-rm reserved w2")
@@ -235,3 +236,11 @@ def test_a_higher_priority_with_room_elsewhere_leaves_the_node_to_a_partner(tmp_
         swarm.type("service create --name rival --replicas 0 --reserve-cpu 2 --label swarmlab.priority=1 app")
         swarm.type("service scale db=1 rival=1")
         assert (swarm.running("db"), len(swarm.tasks("rival"))) == (before, 1)
+
+
+def test_a_global_service_leaves_a_crashed_task_the_node_that_it_avoids(start):
+    swarm = start()
+    swarm.model("db", "app", exit_code=1, run="5m")
+    swarm.type("service create --name db app", "service create --name logs --mode global --affinity service!=db app")
+    swarm.pass_time("6m")
+    assert (len(swarm.tasks("db")), len(swarm.tasks("logs"))) == (1, 2)

@@ -93,6 +93,7 @@ def find_problems(
     """
     by_place: dict[tuple[int, str], list[api.Task]] = defaultdict(list)
     excluded = {place_of(task) for task in tasks if is_excluded(task)}
+    outdated = [task for task in tasks if place_of(task) in excluded and _serves(task, lost)]
     tasks = [task for task in tasks if place_of(task) not in excluded]
     filled = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.COMPLETE}
     for task in newest_first(tasks):
@@ -101,7 +102,12 @@ def find_problems(
     for found in by_place.values():
         found[1:] = [task for successor, task in pairwise(found) if not _is_late_report(task, successor)]
     of_tasks = _task_problems(service, by_place, now, lost) or _server_problems(service, by_place, lost)
-    return (*_update_problems(service), *of_tasks)
+    return (*_update_problems(service), *of_tasks, *map(_describe_outdated, outdated[:1]))
+
+
+def _describe_outdated(task: api.Task) -> ServiceProblem:
+    name, text = task.service_annotations.name, f"{slot_name(task)} keeps an old version, since its node is excluded"
+    return ServiceProblem(name, text, f"'swarmlab explain {name}' shows the rule; a constraint stops it", severe=False)
 
 
 def _is_outdated_failure(task: api.Task, service: api.Service) -> bool:

@@ -14,7 +14,7 @@ from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.facts.shared_volumes import group_by_volume
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_excluded, is_live, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
@@ -38,6 +38,7 @@ class Stage(IntEnum):
     LARGER_GLOBAL = auto()  # That global service.
     SHARING = auto()  # Services with common volumes but no data yet, or new tasks with a higher priority.
     NEW = auto()  # All others that may take any node.
+    EXCLUDED = auto()  # Global tasks that could take the node of a task which they avoid, while that is replaced.
     MOVES = auto()  # The new task of a move, which can be dropped.
 
 
@@ -88,7 +89,7 @@ class StepQueue:
         self._volumes: dict[str, Sequence[str]] = {}
 
     def __iter__(self) -> Iterator[RoundStep]:
-        preassigned, smaller, larger = self._tasks.preassigned, set[str](), set[str]()
+        (preassigned, excluded), smaller, larger = self._split_excluded(), set[str](), set[str]()
         if preassigned and self._view.has_rivals:
             fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
@@ -105,9 +106,22 @@ class StepQueue:
         yield from self._confirm(Stage.LARGER_GLOBAL, [batch for batch in preassigned if batch.id in larger])
         yield from self._order_sharing(sharing)
         yield RoundStep(Stage.NEW, self._rest)
+        yield from self._confirm(Stage.EXCLUDED, excluded)
         for task in self._tasks.moving:
             target = api.NodeId(task.annotations.labels[MOVE_TO])
             yield RoundStep(Stage.MOVES, [TaskBatch.of(f"move:{task.id}", [task])], {task.id: target})
+
+    def _split_excluded(self) -> tuple[list[TaskBatch], list[TaskBatch]]:
+        """Return the tasks that have their nodes: the usual ones, and those of `Stage.EXCLUDED`."""
+        usual, late = list[TaskBatch](), list[TaskBatch]()
+        for batch in self._tasks.preassigned:
+            tasks = {task.id: task for task in batch.without(self._predecessors).tasks if is_excluded(task)}
+            if tasks and any(each.term.avoid for each in self._view.binding_terms(self._to_group(batch))):
+                late.append(batch.to_part([*tasks.values()]))
+                usual.append(batch.without(tasks))
+            else:
+                usual.append(batch)
+        return [batch for batch in usual if batch.tasks], late
 
     def _confirm(self, stage: Stage, batches: Sequence[TaskBatch]) -> Iterator[RoundStep]:
         """Yield steps for tasks that have their nodes. If a rule counts tasks, each successor keeps its place in it."""

@@ -2,7 +2,7 @@
 
 import hashlib
 import shlex
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
@@ -232,8 +232,14 @@ def play_scenario(
         pending=_describe_pending(run.cluster.view),
         batches=proofs.describe(),
         held_back=obstacles.finish(run.cluster.view, run.cluster.elapsed, run.cluster.manager.explain_standstill()),
-        notes=tuple(map(": ".join, host.list_notes())),
+        notes=(*map(": ".join, host.list_notes()), *_describe_violations(run.cluster)),
     )
+
+
+def _describe_violations(cluster: SimCluster) -> list[str]:
+    view = cluster.current_view()
+    counts = Counter((each.service_name, each.term) for each in view.violations()) if view.has_hard_affinity else {}
+    return [f"At the end, {name} violates {term} with {n} of its tasks" for (name, term), n in sorted(counts.items())]
 
 
 def _describe_pending(view: Snapshot) -> dict[str, str]:

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from swarmlab.cli.main import main
+from swarmlab.laboratory import run_scenario
 
 HOOK = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_"
 
@@ -35,6 +36,7 @@ def test_the_metric_is_the_mean_number_of_violating_tasks(run):
     result = run("sim run", a_site("service==db", [{"at": "15m", "scale": {"db": 0}}]))
     assert result["metrics"]["hard_violations"] == pytest.approx(2 * 5 / 20, abs=0.01)
     assert any("violate a hard rule, most often service==db of web" in note for note in result["notes"])
+    assert run_scenario("site.yml").notes == ("At the end, web violates service==db with 2 of its tasks",)
 
 
 def test_a_workload_without_hard_rules_lacks_the_metric(run):
@@ -83,7 +85,7 @@ def test_the_time_on_an_excluded_node_is_no_pending_time(run):
         "node.labels.a==b", [{"at": at, "label": {node: {"a": "b"}}} for at, node in (("2s", "w1"), ("9m", "w2"))]
     )
     site["services"]["web"] = {"mode": "global", "labels": site["services"]["web"]["labels"]}
-    site["events"].append({"at": "15m", "expect": {"settle": "1m"}})
+    site["events"].append({"at": "15m", "expect": {"at-rest": True}})
     metrics = run("sim run", site)["metrics"]
     assert (metrics["placed"], metrics["unfinished"], metrics["unmet"]) == (3, 0, 0)
     assert metrics["pending_seconds_p99"] < 3

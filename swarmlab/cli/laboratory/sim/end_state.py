@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from swarmlab import api
@@ -34,9 +35,11 @@ class EndState:
 
     def count_tasks(self) -> dict[str, dict[str, int]]:
         """Return {service: {node, or `PENDING`: tasks}}, sorted by names."""
+        from swarmlab.scheduling.facts.task_states import is_excluded
+
         view = self._cluster.view
         placed: dict[str, Counter[str]] = {}
-        for task in _list_present_tasks(view):
+        for task in filterfalse(is_excluded, _list_present_tasks(view)):
             node = view.node(task.node_id) if task.status.state >= api.TaskState.ASSIGNED else None
             name = PENDING if node is None else api.node_name(node)
             placed.setdefault(task.service_annotations.name, Counter())[name] += 1
