@@ -7,6 +7,7 @@ from across.simulated_swarm import SimulatedSwarm
 
 from swarmlab import api
 from swarmlab.cli.run.live_view import pending_lines
+from swarmlab.scheduling.facts.service_health import find_problems
 
 PLUGIN = '''
 from swarmlab.plugin import hookimpl
@@ -120,6 +121,11 @@ def create_global(swarm, flags=""):
     swarm.type("node update --label-add reserved=1 w2", f"service create --name logs --mode global {flags} app")
 
 
+def list_problems(swarm):
+    service = swarm.service("logs")
+    return find_problems(service, swarm.view.tasks_of(service.id), swarm.cluster.events.now)
+
+
 def list_images(swarm):
     return sorted(task.spec.container.image for task in swarm.tasks("logs"))
 
@@ -134,7 +140,7 @@ def test_nothing_waits_for_an_excluded_node(start, order):
     assert len(swarm.pending("logs")) == 1
     assert " 2/2 " in swarm.type("service ls")
     assert "1 node is excluded; " in swarm.type("explain logs")
-    assert "logs" not in swarm.run("doctor").out
+    assert not list_problems(swarm)
     assert (swarm.cluster.count_waiting(), pending_lines(swarm.view)) == (0, [])
     assert "2 of 2 tasks running" in swarm.run("service update --wait --timeout 1s --label-add a=b logs").err
     swarm.type("node update --availability active --label-rm reserved w2")
@@ -160,7 +166,7 @@ def test_a_later_exclusion_stops_no_task_and_blocks_no_update(start, order):
     swarm.pass_time("20m")
     assert swarm.service("logs").update_status.state is api.UpdateState.COMPLETED
     assert list_images(swarm) == ["app", "app:2", "app:2"]
-    assert "keeps an old version" in swarm.run("doctor").out
+    assert ["keeps an old version" in each.text for each in list_problems(swarm)] == [True]
     waited = swarm.run("service update --wait --timeout 1s --label-add a=b logs")
     assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (0, True)
     swarm.type("node update --label-rm reserved w2")
