@@ -204,6 +204,7 @@ def test_exclusions_last_while_the_only_other_node_is_paused(start):
     create_global(swarm, "--affinity node.hostname==w3")
     swarm.type("node update --availability pause w3")
     assert " 1/1 " in swarm.type("service ls")
+    assert " 0/2 " in swarm.type("node update --availability drain w3", "service ls")
 
 
 def test_an_update_that_reaches_no_node_fails(start):
@@ -250,3 +251,33 @@ def test_a_global_service_leaves_a_crashed_task_the_node_that_it_avoids(start):
     swarm.type("service create --name db app", "service create --name logs --mode global --affinity service!=db app")
     swarm.pass_time("6m")
     assert (len(swarm.tasks("db")), len(swarm.tasks("logs"))) == (1, 2)
+
+
+def test_a_late_failure_does_not_roll_back_a_completed_update(start):
+    swarm = start()
+    swarm.type("service create --name logs --mode global --update-failure-action rollback app")
+    swarm.type("service create --name big --reserve-cpu 3 --constraint node.hostname==w2 app")
+    swarm.type("node update --label-add reserved=1 w2", "service update --image app:2 --reserve-cpu 2 logs")
+    swarm.pass_time("1m")
+    swarm.type("node update --label-rm reserved w2")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.PAUSED
+    assert list_images(swarm) == ["app", "app:2", "app:2"]
+
+
+def test_the_time_limit_of_a_task_begins_when_its_node_is_accepted(start):
+    swarm = start()
+    swarm.model("logs", "large", prepare="9m")
+    create_global(swarm, "--update-parallelism 0")
+    swarm.type("service update --image large logs")
+    swarm.pass_time("8m")
+    swarm.type("node update --label-rm reserved w2")
+    swarm.pass_time("10m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.COMPLETED
+
+
+def test_a_global_service_does_not_yield_to_other_tasks(start):
+    swarm = start()
+    create_global(swarm, "--reserve-cpu 1 --affinity service!=db")
+    swarm.type("service create --name big --reserve-cpu 4 app", "node update --label-rm reserved w2")
+    assert len(swarm.tasks("logs")) == 3

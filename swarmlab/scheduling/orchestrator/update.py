@@ -77,6 +77,7 @@ class Rollout:
         #: (instant, slot, task): timeouts of slots under way, and ends of delays. An entry is void if the slot has
         #: moved on.
         self._limits: list[tuple[api.Instant, SlotKey, api.TaskId]] = []
+        self._deadlines: dict[SlotKey, api.Instant] = {}
         self._last_done: api.Instant | None = None
 
     def _configure(self, context: ServiceContext) -> None:
@@ -242,7 +243,8 @@ class Rollout:
         self._running_since.setdefault(task.id, None)
         self._slots.add(key)
         start = since or max(created_at(task), self._begun_at)
-        heapq.heappush(self._limits, (api.after(start, self._timeout), key, task.id))
+        self._deadlines[key] = api.after(start, self._timeout)
+        heapq.heappush(self._limits, (self._deadlines[key], key, task.id))
 
     def _end(self, key: SlotKey, at: api.Instant) -> None:
         self._active.pop(key, None)
@@ -257,11 +259,11 @@ class Rollout:
     def tick(self, now: api.Instant) -> None:
         """Release slots whose delay is over, and mark tasks that did not start in time as failed."""
         while self._limits and self._limits[0][0] <= now:
-            _, key, task = heapq.heappop(self._limits)
+            at, key, task = heapq.heappop(self._limits)
             if not task:
                 if self._cooling.get(key, now + 1) <= now:
                     del self._cooling[key]
-            elif self._awaits(key, task):
+            elif self._is_due(at, key, task):
                 self._fail(task, f"no start within {api.format_duration(self._timeout)} of task")
                 self._end(key, now)
 
@@ -276,7 +278,7 @@ class Rollout:
         return end if first is None else min(first, end)
 
     def _is_due(self, at: api.Instant, key: SlotKey, task: api.TaskId) -> bool:
-        return self._awaits(key, task) if task else self._cooling.get(key) == at
+        return self._deadlines[key] == at and self._awaits(key, task) if task else self._cooling.get(key) == at
 
     def _awaits(self, key: SlotKey, task: api.TaskId) -> bool:
         """Return whether the task must start in time. One on an excluded node must, unless another one has."""
@@ -333,7 +335,13 @@ class Rollout:
             return replace(
                 service, update_status=replace(status, state=api.UpdateState.ROLLBACK_PAUSED, message=message)
             )
-        if self._config.failure_action == api.FailureAction.ROLLBACK and service.previous_spec is not None:
+        # One node that was paused or excluded during an update does not undo it on all others.
+        is_late = status.state is api.UpdateState.COMPLETED
+        if (
+            self._config.failure_action == api.FailureAction.ROLLBACK
+            and service.previous_spec is not None
+            and not is_late
+        ):
             return replace(
                 service,
                 spec=service.previous_spec,

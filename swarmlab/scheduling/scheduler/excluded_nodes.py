@@ -11,10 +11,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Placement, Reservation
-from swarmlab.scheduling.facts.task_states import is_excluded
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity, filters
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+_ASSIGNED = api.TaskState.ASSIGNED
 
 
 def find_excluded(group: Group, tasks: Sequence[tuple[api.Task, int]], view: SchedulerView) -> set[api.TaskId]:
@@ -27,6 +29,8 @@ def find_excluded(group: Group, tasks: Sequence[tuple[api.Task, int]], view: Sch
             earlier.add(task.id)
         elif refused[place]:
             further.add(task.id)
+    if not any(is_live(task) and task.status.state >= _ASSIGNED for task in view.snapshot.tasks_of(group.service)):
+        earlier, further = set(), earlier | further  # It runs nowhere, so nothing is settled.
     return earlier | further if further and _leaves_a_node(group, view) else earlier
 
 

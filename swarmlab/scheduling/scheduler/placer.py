@@ -22,7 +22,7 @@ from swarmlab.scheduling.scheduler.gangs import GangPlan, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
 from swarmlab.scheduling.scheduler.rollouts import find_full_nodes, join_plans, list_outgoing, without_load
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
-from swarmlab.scheduling.scheduler.steps import RoundStep, Stage
+from swarmlab.scheduling.scheduler.steps import RoundStep, Stage, is_failover
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 _AFTER, _APART = " after ", "/apart"
@@ -204,7 +204,7 @@ class StepPlacer:
         if pause is not None:
             ends = ((name, task) for name, batch in left.items() for task in (batch.tasks[0], batch.tasks[-1]))
             pause.failover.update(
-                name for name, task in ends if stage is not Stage.IN_PLACE and self._is_failover(task)
+                name for name, task in ends if stage is not Stage.IN_PLACE and is_failover(task, self._snapshot)
             )
         with changes.view.observing(note):
             assign = partial(changes.assign_plans, groups=groups, left=left, recorded=recorded)
@@ -246,11 +246,6 @@ class StepPlacer:
             assign(planned.parts)
         changes.view = after.without_tasks(())
         return planned
-
-    def _is_failover(self, task: api.Task) -> bool:
-        """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
-        is_delayed = task.desired_state is api.TaskState.READY
-        return bool(task.service_id) and (is_delayed or self._snapshot.slot_size(task.service_id, task.slot) > 1)
 
     def _search(self, groups: list[Group]) -> list[Group]:
         """Begin or continue the background search. Return the groups that are placed now."""

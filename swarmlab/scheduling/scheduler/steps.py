@@ -8,13 +8,14 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.facts.shared_volumes import group_by_volume
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_excluded, is_live, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
@@ -38,7 +39,7 @@ class Stage(IntEnum):
     LARGER_GLOBAL = auto()  # That global service.
     SHARING = auto()  # Services with common volumes but no data yet, or new tasks with a higher priority.
     NEW = auto()  # All others that may take any node.
-    EXCLUDED = auto()  # Global tasks that could take the node of a task which they avoid, while that is replaced.
+    YIELDING = auto()  # Global tasks that could take the node of a task which they avoid, while that is replaced.
     MOVES = auto()  # The new task of a move, which can be dropped.
 
 
@@ -89,7 +90,7 @@ class StepQueue:
         self._volumes: dict[str, Sequence[str]] = {}
 
     def __iter__(self) -> Iterator[RoundStep]:
-        (preassigned, excluded), smaller, larger = self._split_excluded(), set[str](), set[str]()
+        (preassigned, yielding), smaller, larger = self._split_yielding(), set[str](), set[str]()
         if preassigned and self._view.has_rivals:
             fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
@@ -106,22 +107,31 @@ class StepQueue:
         yield from self._confirm(Stage.LARGER_GLOBAL, [batch for batch in preassigned if batch.id in larger])
         yield from self._order_sharing(sharing)
         yield RoundStep(Stage.NEW, self._rest)
-        yield from self._confirm(Stage.EXCLUDED, excluded)
+        yield from self._confirm(Stage.YIELDING, yielding)
         for task in self._tasks.moving:
             target = api.NodeId(task.annotations.labels[MOVE_TO])
             yield RoundStep(Stage.MOVES, [TaskBatch.of(f"move:{task.id}", [task])], {task.id: target})
 
-    def _split_excluded(self) -> tuple[list[TaskBatch], list[TaskBatch]]:
-        """Return the tasks that have their nodes: the usual ones, and those of `Stage.EXCLUDED`."""
+    def _split_yielding(self) -> tuple[list[TaskBatch], list[TaskBatch]]:
+        """Return the tasks that have their nodes: the usual ones, and those of `Stage.YIELDING`."""
         usual, late = list[TaskBatch](), list[TaskBatch]()
         for batch in self._tasks.preassigned:
-            tasks = {task.id: task for task in batch.without(self._predecessors).tasks if is_excluded(task)}
-            if tasks and any(each.term.avoid for each in self._view.binding_terms(self._to_group(batch))):
-                late.append(batch.to_part([*tasks.values()]))
-                usual.append(batch.without(tasks))
+            new = batch.without(self._predecessors)
+            if new.tasks and self._avoids_failover(self._to_group(batch)):
+                late.append(batch.to_part(new.tasks))
+                usual.append(batch.without(set(new.names)))
             else:
                 usual.append(batch)
         return [batch for batch in usual if batch.tasks], late
+
+    def _avoids_failover(self, group: Group) -> bool:
+        """Return whether a hard term keeps the group apart from a pending task that replaces another one."""
+        rivals = set[api.ServiceId]()
+        for each in self._view.binding_terms(group):
+            if each.term.hard and each.term.avoid:
+                rivals.update(each.aims if each.owner == group.service else (each.owner,))
+        tasks = (task for batch in self._rest if batch.tasks[0].service_id in rivals for task in batch.tasks)
+        return any(is_failover(task, self._snapshot) for task in tasks)
 
     def _confirm(self, stage: Stage, batches: Sequence[TaskBatch]) -> Iterator[RoundStep]:
         """Yield steps for tasks that have their nodes. If a rule counts tasks, each successor keeps its place in it."""
@@ -287,3 +297,9 @@ class StepQueue:
         entries.sort(key=lambda entry: (ranks[entry[1].id], entry[0]))
         for _, own in groupby(entries, key=itemgetter(0)):
             yield RoundStep(Stage.EVICTED, [batch for _, batch in own])
+
+
+def is_failover(task: api.Task, snapshot: Snapshot) -> bool:
+    """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
+    is_delayed = task.desired_state is api.TaskState.READY
+    return bool(task.service_id) and (is_delayed or snapshot.slot_size(task.service_id, task.slot) > 1)

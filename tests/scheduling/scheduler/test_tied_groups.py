@@ -77,3 +77,10 @@ def test_a_gang_that_cannot_fit_blocks_no_other_even_if_that_is_tied():
     )
     assert {task.split(".")[0] for task in harness.pending()} == {"all"}
     assert sum(harness.on().values()) == 4
+
+
+@pytest.mark.parametrize(("priority", "is_tied"), [("0", True), ("1", False)])
+def test_a_deciding_term_ties_only_equal_priorities(priority, is_tied):
+    labels = {"swarmlab.affinity.near": "service==cache decides=yes symmetric=no", "swarmlab.priority": priority}
+    harness = place("spread", a_service("app", labels=labels, constraints=["node.id==n2"]), a_service("cache"))
+    assert (harness.on("cache") == harness.on("app")) == is_tied
