@@ -13,10 +13,64 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_calls import HookCalls
+from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.names import to_short_name
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+
+class _HookSamples:
+    """The samples of one implementation of `swarmlab_measure`. Its errors affect no other one."""
+
+    def __init__(self, host: HookCalls, hook: HookFunction, *, is_copy: bool) -> None:
+        self.host, self.hook, self._is_copy = host, hook, is_copy
+        #: {second of a sample: its values}
+        self.values: dict[float, Mapping[str, float]] = {}
+        #: Why a copy has no values.
+        self.error = ""
+        #: The error of the last sample, if it was caused by `MetricUnavailable`.
+        self._unavailable: api.PluginError | None = None
+        #: {service that it did not find: the first error}
+        self._missing: dict[str, api.PluginError] = {}
+
+    def sample(self, view: SchedulerView, at: float) -> None:
+        """Call the hook. One that fails on a cluster without tasks, as a share of them does, has no value then."""
+        self.values[at], self._unavailable = {}, None
+        if self.error:
+            return
+        view.rng.seed(0)  # A plugin and its copy draw the same numbers.
+        view.missing_services.clear()
+        try:
+            self.values[at] = self.host.sample_measures(view, [self.hook])
+        except LimitExceeded:
+            raise
+        except api.PluginError as error:
+            if isinstance(error.__cause__, api.MetricUnavailable):
+                self._unavailable = error
+            elif not view.nodes.tasks[view.nodes.ready].any():
+                return
+            elif isinstance(error.__cause__, api.NotFound) and view.missing_services:
+                self._missing.setdefault(view.missing_services[-1], error)
+            else:
+                self._fail(error)
+
+    def finish(self, services: set[str]) -> None:
+        """Raise PluginError if the metric is still unavailable, or has needed a service that is none of these."""
+        if self._unavailable is not None:
+            raise self._unavailable
+        for service, error in self._missing.items():
+            if service not in services:
+                self._fail(error)
+
+    def _fail(self, error: api.PluginError) -> None:
+        if not self._is_copy:
+            raise error
+        # The copy may lack the state of other hooks. A mean of some samples would be false.
+        self.error = str(error)
+        self.values = {at: {} for at in self.values}
 
 
 class CustomMetrics:
@@ -24,119 +78,119 @@ class CustomMetrics:
 
     def __init__(self, cluster: ObservedCluster) -> None:
         self._cluster, self._own, self._copies = cluster, cluster.host, cluster.host.measuring_hosts
-        hosts = (host for host in (self._own, *self._copies) if host.hooks.measures)
-        #: {host: {second of a sample: its values}}
-        self._samples: dict[HookCalls, dict[float, Mapping[str, float]]] = {host: {} for host in hosts}
-        self._errors: dict[HookCalls, str] = {}
-        #: The error of the last sample, if it was caused by `MetricUnavailable`.
-        self._unresolved: api.PluginError | None = None
+        self._hooks: list[_HookSamples] = []
+        for host in (self._own, *self._copies):
+            self._hooks += [_HookSamples(host, hook, is_copy=host is not self._own) for hook in host.hooks.measures]
+        #: The ids and names of all services so far.
+        self._services = set[str]()
         #: `_read_inputs` and the second of the last sample, if its values depend on nothing else.
         self._lasting: tuple[object, float] | None = None
 
+    def on_commit(self, event: Committed) -> None:
+        """Store the names of services. A metric has no value while its service does not exist."""
+        if not self._hooks:
+            return
+        for change in event.changes:
+            if type(service := change.object) is api.Service:
+                name, labels = service.spec.annotations.name, service.spec.annotations.labels
+                self._services.update((service.id, name, to_short_name(name, labels)))
+
     def sample(self, at: float) -> None:
         """Take a sample. Pure functions are not called again while nothing changes that they may read."""
-        if not self._samples:
+        if not self._hooks:
             return
         view = self._cluster.current_view()
         if self._lasting is not None and self._lasting[0] == self._read_inputs(view):
-            for samples in self._samples.values():
-                samples[at] = samples[self._lasting[1]]
+            for hook in self._hooks:
+                hook.values[at] = hook.values[self._lasting[1]]
             return
-        self._call_hooks(view, at)
-        functions = sum(len(host.hooks.measures) for host in self._samples)
-        is_lasting = view.lasting_measures == functions and not self._errors
-        self._lasting = (self._read_inputs(view), at) if is_lasting else None
+        for hook in self._hooks:
+            hook.sample(view, at)
+        self._lasting = (self._read_inputs(view), at) if view.lasting_measures == len(self._hooks) else None
 
     def _read_inputs(self, view: SchedulerView) -> object:
         return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]
-
-    def _call_hooks(self, view: SchedulerView, at: float) -> None:
-        """Call the hooks. One that fails on a cluster without tasks, as a share of them does, has no value then."""
-        self._unresolved = None
-        for host, samples in self._samples.items():
-            if host in self._errors:
-                continue
-            view.rng.seed(0)  # A plugin and its copy draw the same numbers.
-            try:
-                samples[at] = host.sample_measures(view)
-            except api.PluginError as error:
-                if isinstance(error.__cause__, api.MetricUnavailable):
-                    self._unresolved, samples[at] = error, {}
-                    continue
-                if isinstance(error.__cause__, api.NotFound) and any(samples.values()):  # Its service has ended.
-                    samples[at] = {}
-                    continue
-                has_tasks = view.nodes.tasks[view.nodes.ready].any()
-                if isinstance(error, LimitExceeded) or (has_tasks and host is self._own):
-                    raise
-                if has_tasks:  # The copy may lack the state of other hooks. A mean of some samples would be false.
-                    self._errors[host] = str(error)
-                    samples.clear()
-                samples[at] = {}
 
     def add_to(self, result: RunResult) -> RunResult:
         """Return the result with the series of each metric, and with its mean over the samples that have it.
 
         Raises:
-            PluginError: One has the name of another metric, or was still unavailable at the end.
+            PluginError: One has the name of another metric, was still unavailable at the end, or has needed a service
+                that never existed.
         """
-        if self._unresolved is not None and result.done == 1:
-            raise self._unresolved
-        run, metrics, series, notes = result.run, dict(result.metrics), dict(result.series), list(result.notes)
+        if result.done == 1:
+            for hook in self._hooks:
+                hook.finish(self._services)
+        stateful = result.run.stateful_measures
         own = dict.fromkeys(self._own.measure_names.plugins, self._own)
         copied = {name: host for host in self._copies for name in host.measure_names.plugins}
-        hosts: dict[str, HookCalls] = {name: host for name, host in copied.items() if name not in run.stateful_measures}
-        hosts |= {name: host for name, host in own.items() if name in run.stateful_measures or not self._copies}
-        sampled = set(result.at)
+        hosts: dict[str, HookCalls] = {name: host for name, host in copied.items() if name not in stateful}
+        hosts |= {name: host for name, host in own.items() if name in stateful or not self._copies}
         for name, host in hosts.items():
-            if name in metrics:
+            result = self._with_metric(result, name, host)
+        result = self._with_notes(result)
+        if result.reasons is not None and self._copies:
+            unequal, unobserved = {}, []
+            for name, host in {**own, **copied}.items():
                 plugin = host.measure_names.plugins[name]
-                raise api.PluginError(plugin, "swarmlab_measure", f"gave {name}, which exists; wanted another name")
-            samples = {at: values for at, values in self._samples[host].items() if at in sampled}
-            known = [(at, values[name]) for at, values in samples.items() if name in values]
-            if later := [value for at, value in known if at >= run.warmup / 1e9]:
-                at, values = np.array(known).T
-                metrics[name] = fmean(later)
-                series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
-            if len(later) < (count := sum(at >= run.warmup / 1e9 for at in samples)):
-                notes.append(f"The custom metric {name} has a value in only {len(later)} of {count} samples")
-        measuring = {*self._own.measure_names.plugins.values()}
+                if self._differs(name, copied.get(name)):
+                    unequal[name] = plugin
+                if name in copied and plugin in host.failed_observers:
+                    unobserved.append(name)
+            reasons = replace(result.reasons, unequal_measures=unequal, unobserved_measures=tuple(unobserved))
+            result = replace(result, reasons=reasons)
+        named = {**hosts, **copied}
+        return replace(
+            result,
+            directions={name: host.measure_names.directions[name] for name, host in named.items()},
+            measured_by={name: host.measure_names.plugins[name] for name, host in named.items()},
+        )
+
+    def _read_series(self, name: str, host: HookCalls) -> dict[float, float]:
+        """Return {second: value} for the samples that have a metric."""
+        series = dict[float, float]()
+        for hook in self._hooks:
+            if hook.host is host:
+                series |= {at: values[name] for at, values in hook.values.items() if name in values}
+        return series
+
+    def _with_metric(self, result: RunResult, name: str, host: HookCalls) -> RunResult:
+        if name in result.metrics:
+            plugin = host.measure_names.plugins[name]
+            raise api.PluginError(plugin, "swarmlab_measure", f"gave {name}, which exists; wanted another name")
+        sampled, warmup = self._hooks[0].values.keys() & result.at, result.run.warmup / 1e9
+        known = sorted((at, value) for at, value in self._read_series(name, host).items() if at in sampled)
+        later = [value for at, value in known if at >= warmup]
+        if later:
+            times, values = np.array(known).T
+            latest = np.maximum(np.searchsorted(times, result.at, "right") - 1, 0)
+            series = {**result.series, name: tuple(values[latest].tolist())}
+            result = replace(result, metrics={**result.metrics, name: fmean(later)}, series=series)
+        count = sum(at >= warmup for at in sampled)
+        if len(later) < count:
+            text = f"The custom metric {name} has a value in only {len(later)} of {count} samples"
+            result = replace(result, notes=(*result.notes, text))
+        return result
+
+    def _with_notes(self, result: RunResult) -> RunResult:
+        """Return the result with notes about plugins that have measured nothing, and about copies that have failed."""
+        measuring = set(self._own.measure_names.plugins.values())
         silent = [
             f"{hook.plugin} has measured nothing; the workload may lack the labels that it reads"
             for hook in self._own.hooks.measures
             if hook.plugin not in measuring and result.done == 1
         ]
-        notes[:0] = silent
-        if result.reasons is not None:
-            result = replace(
-                result, reasons=replace(result.reasons, plugin_notes=(*silent, *result.reasons.plugin_notes))
-            )
-        errors = *self._errors.values(), *(note for host in self._copies for note in host.notes)
-        notes += [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
-        named = {**hosts, **copied}
-        if result.reasons is not None and self._copies:
-            unequal = {
-                name: host.measure_names.plugins[name]
-                for name, host in {**own, **copied}.items()
-                if self._differs(name, copied.get(name))
-            }
-            unobserved = tuple(name for name, host in copied.items() if host.notes)
-            reasons = replace(result.reasons, unequal_measures=unequal, unobserved_measures=unobserved)
-            result = replace(result, reasons=reasons)
-        return replace(
-            result,
-            metrics=metrics,
-            series=series,
-            notes=tuple(notes),
-            directions={name: host.measure_names.directions[name] for name, host in named.items()},
-            measured_by={name: host.measure_names.plugins[name] for name, host in named.items()},
-        )
+        errors = [hook.error for hook in self._hooks if hook.error]
+        for host in self._copies:
+            errors += host.failed_observers.values()
+        failed = [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
+        if reasons := result.reasons:
+            result = replace(result, reasons=replace(reasons, plugin_notes=(*silent, *reasons.plugin_notes)))
+        return replace(result, notes=(*silent, *result.notes, *failed))
 
     def _differs(self, name: str, copy: HookCalls | None) -> bool:
         """Return whether the run's own plugins give another direction or value than the copy, beyond rounding."""
         if copy is None or self._own.measure_names.directions.get(name) != copy.measure_names.directions[name]:
             return True
-        if copy in self._errors:
-            return True
-        pairs = zip(self._samples[self._own].values(), self._samples[copy].values(), strict=False)
-        return not all(math.isclose(*(each.get(name, math.inf) for each in pair), abs_tol=1e-12) for pair in pairs)
+        own, copied = self._read_series(name, self._own), self._read_series(name, copy)
+        return own.keys() != copied.keys() or not all(math.isclose(own[at], copied[at], abs_tol=1e-12) for at in own)

@@ -235,6 +235,7 @@ class RunMetrics:
     def on_commit(self, event: Committed) -> None:
         """Update the metrics with a commit."""
         self.task_counter.on_commit(event)
+        self._custom.on_commit(event)
         if self._violations.has_rules:
             self._violations.on_commit(event, self._events.now)
         if self._reason_recorder is not None:

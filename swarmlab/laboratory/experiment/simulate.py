@@ -44,7 +44,7 @@ from swarmlab.laboratory.experiment.players.job_gate import describe_missing
 from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
 from swarmlab.laboratory.experiment.players.started_tasks import find_started
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
-from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
+from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, TracePlayer, describe_waiting
 from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, check_machines, needs_meter
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
@@ -80,7 +80,7 @@ from swarmlab.laboratory.traces.trace import (
     report_notes,
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
-from swarmlab.plugin import Group, Host, NodePeriod, Strategy, with_default_plugins
+from swarmlab.plugin import ClusterView, Group, Host, NodePeriod, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import (
@@ -158,6 +158,7 @@ def simulate(
     queue: object = None,
     own: Catalog | None = None,
     trace: Trace | None = None,
+    on_end: Callable[[], None] = lambda: None,
 ) -> RunResult:
     """Run a workload or scenario, and return its metrics.
 
@@ -170,6 +171,7 @@ def simulate(
         queue: A plugin that replaces the queue which `run` names.
         own: Strategies and plugins of the caller, which `run` may name.
         trace: The workload which `run` names, if it is loaded already.
+        on_end: Called while the cluster has its final placement. To total the energy, a run may go on afterwards.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.
@@ -180,7 +182,7 @@ def simulate(
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
     with open_host(run, strategy, queue, own) as host:
-        return simulate_with_host(run, host, log=log, progress=progress, watch=watch, trace=trace)
+        return simulate_with_host(run, host, log=log, progress=progress, watch=watch, trace=trace, on_end=on_end)
 
 
 def simulate_with_host(
@@ -191,16 +193,19 @@ def simulate_with_host(
     progress: Callable[[float], None] | None = None,
     watch: RunObserver | None = None,
     trace: Trace | None = None,
+    on_end: Callable[[], None] = lambda: None,
 ) -> RunResult:
     """Do what `simulate` does, with strategies and plugins that are loaded already."""
     if is_scenario(run.workload):
-        return simulate_scenario(run, host, log, progress, watch)[0]
+        result, _ = simulate_scenario(run, host, log, progress, watch)
+        on_end()
+        return result
     if trace is None:
         text = as_pool(run.workload) if run.queue and not run.cluster else run.workload
         trace = open_trace(text, run.seed, cluster=run.cluster)
     trace, notes = with_cluster(trace, run.cluster, run.seed)
     notes = [*report_notes(trace.about), *notes]
-    return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes)
+    return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes, on_end=on_end)
 
 
 @contextmanager
@@ -254,6 +259,7 @@ def simulate_trace(
     watch: RunObserver | None = None,
     notes: Sequence[str] = (),
     on_sample: Callable[[ClusterSample], None] | None = None,
+    on_end: Callable[[], None] = lambda: None,
 ) -> RunResult:
     """Run a loaded trace on its machines. Raises the same as `simulate`.
 
@@ -323,7 +329,6 @@ def simulate_trace(
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
         if result.reasons and len(trace.machines) == 1 and (trace.job != NO_JOB).all():
             result = replace(result, reasons=to_pool_reasons(result.periods))
-        result = _with_plugins(result, cluster, metrics, node_periods, power_notes)
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
@@ -331,6 +336,15 @@ def simulate_trace(
             too_large = int(prepared.rejected.sum())
             placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed)
             result = replace(result, reasons=replace(reasons, placeless=placeless, has_start=bool(prepared.started)))
+        view = _view_for_metrics(cluster)
+        on_end()
+        has_finite_tasks = ((trace.job == NO_JOB) & (trace.lifetime != ENDLESS)).any()
+        if hours and has_finite_tasks and not run.horizon and done == 1 and player.progress.unstarted <= LONG_QUEUE:
+            assert isinstance(player, TracePlayer), "a pool has no meter"
+            player.run_until_all_end()
+            totals, node_periods = metrics.read_power()
+            result = replace(result, metrics={**result.metrics, **totals})
+        result = _with_plugins(result, cluster, metrics, view, node_periods, power_notes)
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(
             result,
@@ -363,16 +377,21 @@ def simulate_trace(
             raise _with_decision(error, player.describe_decision()) from error
 
 
+def _view_for_metrics(cluster: ObservedCluster) -> ClusterView | None:
+    """Return the present view if an implementation of `swarmlab_metrics` takes it."""
+    return cluster.current_view() if any("view" in hook.arguments for hook in cluster.host.hooks.metrics) else None
+
+
 def _with_plugins(
     result: RunResult,
     cluster: ObservedCluster,
     metrics: RunMetrics,
+    view: ClusterView | None,
     node_periods: Sequence[NodePeriod] = (),
     power_notes: Sequence[str] = (),
 ) -> RunResult:
     """Return the result with what `swarmlab_metrics` and `swarmlab_measure` add, and the notes about plugins."""
     host = cluster.host
-    view = cluster.current_view() if any("view" in hook.arguments for hook in host.hooks.metrics) else None
     measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
     plugin_notes = (*_list_plugin_notes(host), *power_notes)
     notes = (*plugin_notes, *result.notes)
@@ -474,7 +493,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
 
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
-    run, notes = result.run, [*result.notes, *cluster.host.notes]
+    run, notes = result.run, [*result.notes, *cluster.host.notes, *cluster.host.failed_observers.values()]
     player.progress.close_sizes(cluster.elapsed)
     jobs, periods = job_results(trace, player.progress.times, cluster.elapsed, player.progress.job_nodes)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
@@ -585,11 +604,13 @@ def _boot_notes(run: Run, trace: Trace, cluster: ObservedCluster) -> list[str]:
         return []
     arrivals = trace.at[trace.job == NO_JOB]
     boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
-    if not len(arrivals) or (booted := int(arrivals.max()) + boot_time) < cluster.elapsed:
+    if not len(arrivals) or int(arrivals.max()) + boot_time < cluster.elapsed:
         return []
+    # An earlier horizon would cut off the energy of finite tasks.
+    end = int((trace.at + np.maximum(trace.lifetime, 0)).max()) + boot_time
     return [
         "The run ends before a node could boot for the last task, and tasks that wait for a boot count as unfinished "
-        f"work. Set --horizon to {booted // api.MINUTE + 2}m or more"
+        f"work. Set --horizon to {end // api.MINUTE + 2}m or more"
     ]
 
 
@@ -726,6 +747,9 @@ def simulate_scenario(
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view.tasks())}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
-    result, summary = _with_plugins(result, *observed[0]), replace(summary, notes=_list_plugin_notes(host))
+    result, summary = (
+        _with_plugins(result, *observed[0], _view_for_metrics(observed[0][0])),
+        replace(summary, notes=_list_plugin_notes(host)),
+    )
     result = replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None)
     return observed[0][1].with_estimates(result), summary

@@ -91,6 +91,8 @@ class HookCalls:
         self.measure_names, self.plugin_notes = MeasureNames(), PluginNotes()
         #: Other hosts whose measures replace the own ones, so that the arms of a comparison have the same.
         self.measuring_hosts: list[HookCalls] = []
+        #: {plugin: the first error of its observer}, if this is such a host.
+        self.failed_observers: dict[str, str] = {}
         #: The plugins with rules that the policy of the cluster has, but this manager lacks.
         self.lacking_rules: tuple[str, ...] = ()
         #: Strategies and plugins of that policy which this manager lacks, or has with other code. It moves no task.
@@ -241,9 +243,10 @@ class HookCalls:
         rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods, "view": view}
         return list(self._call_hooks(self.hooks.metrics, "swarmlab_metrics", validate_metrics, **rows))
 
-    def sample_measures(self, view: ClusterView) -> dict[str, float]:
-        """Return {name: value} of all implementations of `swarmlab_measure`."""
-        results = self._call_hooks(self.hooks.measures, "swarmlab_measure", self.measure_names.validate, view=view)
+    def sample_measures(self, view: ClusterView, functions: Sequence[HookFunction] = ()) -> dict[str, float]:
+        """Return {name: value} of these implementations of `swarmlab_measure`, by default of all."""
+        functions = functions or self.hooks.measures
+        results = self._call_hooks(functions, "swarmlab_measure", self.measure_names.validate, view=view)
         return {name: value for _, values in results for name, value in values.items()}
 
     def observe(self, decision: Decision) -> None:
@@ -251,12 +254,19 @@ class HookCalls:
         for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
             pass
         for host in self.measuring_hosts:
+            host._observe_separately(decision)
+
+    def _observe_separately(self, decision: Decision) -> None:
+        """Send the decision of another host to each observer, even if an earlier one fails."""
+        for observer in self.hooks.observers:
             try:
-                host.observe(decision)
+                list(self._call_hooks([observer], "swarmlab_observe", _check_observer, decision=decision))
             except LimitExceeded:
                 raise
             except api.PluginError as error:  # It may read the state of a hook that only the original runs.
-                host.notes[:] = host.notes or [str(error)]
+                self.failed_observers.setdefault(observer.plugin, str(error))
+        for host in self.measuring_hosts:
+            host._observe_separately(decision)
 
     @property
     def has_observers(self) -> bool:

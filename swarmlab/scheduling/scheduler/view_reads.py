@@ -135,6 +135,11 @@ class StoreReads(StepwiseView):
         """The number of calls of `_mark_lasting`."""
         return self._root.lasting_measures
 
+    @property
+    def missing_services(self) -> list[str]:
+        """The names for which `group_of` has raised NotFound."""
+        return self._root.missing_services
+
     def _list_service_changes(self, since: int) -> ServiceChanges:
         return self._root.service_cache.list_changes(self.services, since)
 
@@ -180,6 +185,7 @@ class StoreReads(StepwiseView):
         if (group := groups.get(service)) is None:
             stored = self.snapshot.service(service) or self.snapshot.service(self._to_id(service))
             if stored is None:
+                self._root.missing_services.append(str(service))
                 raise api.NotFound(f"service {service} not found")
             group = groups[stored.id] = group_of_service(stored, 1, future_networks(stored, self.snapshot))
         # A new object, since the caches of a view are those of exactly one.

@@ -77,6 +77,7 @@ class SharedViewState(Generic[View]):
         #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
         self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
         self.lasting_measures = 0
+        self.missing_services: list[str] = []
         self.move_rules = MoveRules()
         #: No node takes a group for which the rule of a plugin fails: a move can wait.
         self.needs_all_rules = False

@@ -41,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
     runs = _runs(options)
     check_move_settings(runs[0])
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
-    start, end_state = time.monotonic(), EndState()
+    start, end_state = time.monotonic(), EndState(options.explain)
     with ExitStack() as stack:
         if directory is not None:
             from swarmlab.edges.scratch import scratch_directory  # A slow import.
@@ -60,7 +60,7 @@ def run(options: argparse.Namespace) -> int:
     elif summaries:
         _show_summary(summaries[0], explanations, time.monotonic() - start, options.output)
     else:
-        _show(results[0], end_state.count_tasks() if options.placement else None, explanations, options.output)
+        _show(results[0], end_state.tasks if options.placement else None, explanations, options.output)
     if export is not None:
         export.print_link()
     if summaries:
@@ -180,7 +180,9 @@ def _simulate(
     results, summaries = [], []
     for place, run in enumerate(runs):
         observers: list[RunObserver] = [export.arms[place].follow] if export else []
-        if place == 0 and (options.placement or options.explain):
+        shows_end = place == 0 and (options.placement or options.explain)
+        on_end = end_state.read if shows_end else lambda: None
+        if shows_end:
             observers.append(end_state.follow)
         observer = _join_observers(observers)
         title = f"{run.queue or run.strategy} on {run.workload}"[:40]
@@ -192,13 +194,12 @@ def _simulate(
             if options.scenario:
                 result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True)
                 summaries.append(summary)
+                on_end()
             else:
                 try:
-                    result = simulate_with_host(run, host, log=log, progress=progress, watch=observer)
+                    result = simulate_with_host(run, host, log=log, progress=progress, watch=observer, on_end=on_end)
                 except Interrupted as error:
                     result = error.outcome
-            if place == 0 and options.explain:
-                end_state.explain(options.explain)  # This calls plugins, whose process ends with the host.
         results.append(result)
         log = None
     return results, summaries

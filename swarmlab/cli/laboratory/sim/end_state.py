@@ -22,19 +22,27 @@ EXPLAINED_NODES = 50
 
 
 class EndState:
-    """Follows one run, and reads its cluster afterwards."""
+    """Follows one run, and reads its cluster at the end. `explained` are names of services and replicas."""
 
-    def __init__(self) -> None:
+    def __init__(self, explained: Sequence[str] = ()) -> None:
+        self._explained = explained
+        #: {service: {node, or `PENDING`: tasks}}, sorted by names.
+        self.tasks: dict[str, dict[str, int]] = {}
         self._cluster: CommittingCluster
-        #: {name of a task: the last decision about it}, from `explain`.
+        #: {name of a task: the last decision about it}.
         self.explanations: dict[str, api.Explanation] = {}
 
     def follow(self, cluster: "CommittingCluster", _: api.Duration) -> None:
         """Take the cluster, which has not begun to run."""
         self._cluster = cluster
 
-    def count_tasks(self) -> dict[str, dict[str, int]]:
-        """Return {service: {node, or `PENDING`: tasks}}, sorted by names."""
+    def read(self) -> None:
+        """Set `tasks` and `explanations`. It calls plugins, whose process ends with the host. Raises NotFound."""
+        self.tasks = self._count_tasks()
+        if self._explained:
+            self._explain(self._explained)
+
+    def _count_tasks(self) -> dict[str, dict[str, int]]:
         from swarmlab.scheduling.facts.task_states import is_excluded
 
         view = self._cluster.view
@@ -48,11 +56,8 @@ class EndState:
             for service in sorted(placed, key=api.natural_sort_key)
         }
 
-    def explain(self, words: Sequence[str]) -> None:
-        """Add to `explanations`. Of a service, they get one task of each decision.
-
-        `words` are names of services and replicas. Raises NotFound if one matches no task.
-        """
+    def _explain(self, words: Sequence[str]) -> None:
+        """Add to `explanations`. Of a service, they get one task of each decision."""
         from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
         from swarmlab.sim import SimCluster
 

@@ -119,5 +119,5 @@ def _simulate(
             run = replace(run, start="" if can_move(host, find_settings(run.parameters, host)) else "events")
     end_state = EndState()
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
-        result = simulate(run, trace=live, progress=progress, watch=end_state.follow)
-    return end_state.count_tasks(), tuple(result.notes)
+        result = simulate(run, trace=live, progress=progress, watch=end_state.follow, on_end=end_state.read)
+    return end_state.tasks, tuple(result.notes)

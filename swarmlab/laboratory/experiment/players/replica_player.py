@@ -37,6 +37,8 @@ class ReplicaPlayer:
         self._on_start = on_start
         #: The latest end of a lifetime that has begun.
         self.last_end = control_plane.events.start
+        #: Number of replicas whose lifetime has ended.
+        self.ended = 0
         #: {kind: its service}, and {service: indexes of the replicas that have not started yet}.
         self._services: dict[int, api.ServiceId] = {}
         self._unstarted: dict[api.ServiceId, deque[int]] = {}
@@ -117,6 +119,7 @@ class ReplicaPlayer:
                 del self.present[service][number]
             changes += self._scale(service, -len(slots))
             self._left[kind] -= len(slots)
+            self.ended += len(slots)
             if not self._left[kind] and self._trace.kinds[kind].name not in self._trace.about.get(STACK_SERVICES, ()):
                 changes += _to_removals(view.tasks_of(service))  # The reaper would log that as a decision.
                 removals += remove_service(view, service)[0]

@@ -147,6 +147,15 @@ class TracePlayer:
         """Run until the end of each task with `is_work` is known, or nothing can start any more."""
         self._run_while(lambda: self.progress.unstarted > 0, _NEVER)
 
+    def run_until_all_end(self) -> None:
+        """Run until each task with a finite lifetime has ended, or nothing can start any more."""
+        trace = self._trace
+        is_replica = np.array([is_service(kind) for kind in trace.kinds])[trace.kind] & (trace.job == NO_JOB)
+        replicas = int((is_replica & (trace.lifetime != ENDLESS) & ~self._rejected).sum())
+        self._run_while(
+            lambda: bool(self._end_of or self.progress.unstarted) or self._replicas.ended < replicas, _NEVER
+        )
+
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
         while is_open():
             self._idle_turns = 0 if self._ends else self._idle_turns
