@@ -22,6 +22,9 @@ def _within(package: str, moved: dict[str, str]) -> dict[str, str]:
 MOVED = _within(
     "swarmlab",
     {
+        # The paths of release 0.8.
+        **_into("laboratory.experiment", "laboratory.ab", "instances"),
+        **_into("laboratory.experiment.platforms", "laboratory.ab", "platform_choice"),
         # The paths of release 0.7.
         **_within("scheduling.scheduler", {"data_returns": "refusals", "group_placer": "placer"}),
         **_within("scheduling.scheduler", {"predecessors": "claims", "replica_placer": "steps"}),

@@ -381,7 +381,7 @@ def add_platform(parser: Parser) -> None:
     parser.value(
         "--platform",
         ("docker", "kubernetes", "swarmlab"),
-        "orchestrator whose failover and moves are simulated; in ab, also its placement (default: the workload's)",
+        "orchestrator to simulate (default: the workload's; outside ab, only its failover and moves)",
     )
 
 

@@ -9,30 +9,26 @@ from functools import partial
 from types import ModuleType
 from typing import Any
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_long_duration
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
-from swarmlab.laboratory.ab.planning import TrialRequest, create_plan, prepare_arms
-from swarmlab.laboratory.ab.platform_choice import choose_baseline, find_platform
+from swarmlab.laboratory.ab.planning import plan_experiment
+from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.platforms.profiles import KUBE
 from swarmlab.laboratory.experiment.runs import (
-    WITHOUT_ESTIMATES,
     Arm,
-    CandidateLimits,
     EndlessPreemption,
     FailedRun,
-    Run,
     RunResult,
     advise_on_estimates,
-    parse_preemption_cost,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.python_run import to_parameters
+from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
 from swarmlab.plugin import Strategy
@@ -42,11 +38,12 @@ from swarmlab.plugin.hosting.python_arguments import (
     StrategyArgument,
     find_free_name,
     list_plugins,
-    to_path_text,
     to_plugin,
     to_queue,
     to_strategy,
 )
+
+_LOG = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, repr=False)
@@ -116,66 +113,45 @@ def compare(
         PluginError: A strategy or plugin is invalid, or has raised an exception, which is the cause of this one.
     """
     _check_numbers(seeds, windows, floor, confidence)
-    own, common, shared = _OwnCode(), to_parameters(parameters), list_plugins(plugins)
-
-    def create_arm(
-        side: str, strategy: object, more: object, given: Mapping[str, Any] | None, mover: object, turn: object
-    ) -> Arm:
-        return Arm(
-            strategy=own.add_strategy(strategy, side, "score"),
-            rebalance=own.add_strategy(mover or rebalance or "", "rebalance", "rebalance"),
-            parameters=common | to_parameters(given),
-            plugins=tuple(own.add_plugin(one, to_plugin) for one in (*shared, *list_plugins(more))),
-            queue=own.add_plugin(turn or queue or "", to_queue, QUEUE_PREFIX),
-        )
-
-    workload, cluster = to_path_text(workload, "workload"), to_path_text(cluster or "", "cluster")
-    profile = find_platform(platform, workload, cluster)
-    if baseline is None:
-        baseline = choose_baseline([profile], is_explicit=bool(metrics or gates) and not platform)
-    rivals = baseline if isinstance(baseline, list | tuple) else [baseline]
-    if not rivals:
+    if baseline in ([], ()):
         raise api.InvalidSpec("baseline is an empty list, wanted: at least one strategy")
-    baselines = [
-        create_arm("baseline", one, baseline_plugins, baseline_parameters, baseline_rebalance, baseline_queue)
-        for place, one in enumerate(rivals)
-        if one not in rivals[:place]
-    ]
-    others = [
-        create_arm("candidate", one, candidate_plugins, candidate_parameters, candidate_rebalance, candidate_queue)
-        for one in (candidate if isinstance(candidate, list | tuple) and candidate else [candidate or rivals[0]])
-    ]
-    if not candidate and others == baselines[:1]:
-        raise api.InvalidSpec("nothing to compare, wanted: a candidate, candidate_plugins or another difference")
-    setting = Run(
-        workload=workload,
-        cluster=cluster,
-        platform=platform,
+    own = _OwnCode()
+    shared = Arm(
         strategy="",
-        preemption_cost=parse_preemption_cost(preemption_cost),
-        checkpoint=parse_long_duration(checkpoint),
-        move_time=parse_long_duration(move_time),
-        warmup=parse_long_duration(warmup),
-        horizon=parse_long_duration(horizon),
-        limits=CandidateLimits(in_process=True),
-        metrics=WITHOUT_ESTIMATES if skip_estimates else (),
+        rebalance=own.add_strategy(rebalance or "", "rebalance", "rebalance"),
+        parameters=to_parameters(parameters),
+        plugins=tuple(own.add_plugin(one, to_plugin) for one in list_plugins(plugins)),
+        queue=own.add_plugin(queue or "", to_queue, QUEUE_PREFIX),
     )
+    baselines = own.add_arms(
+        "baseline", baseline, baseline_plugins, baseline_parameters, baseline_rebalance, baseline_queue
+    )
+    candidates = own.add_arms(
+        "candidate", candidate, candidate_plugins, candidate_parameters, candidate_rebalance, candidate_queue
+    )
+    if candidates.to_arms(shared) == baselines._replace(strategies=()).to_arms(shared):
+        raise api.InvalidSpec("nothing to compare, wanted: a candidate, candidate_plugins or another difference")
+    durations = {"checkpoint": checkpoint, "move_time": move_time, "warmup": warmup, "horizon": horizon}
+    inputs = to_inputs(workload, cluster, platform, preemption_cost, **durations)
     request = TrialRequest(
-        setting=setting,
-        metrics=(metrics,) if isinstance(metrics, str) else tuple(metrics),
-        gates=(gates,) if isinstance(gates, str) else tuple(gates),
-        floor=floor,
-        confidence=confidence,
+        inputs=[inputs],
+        shared=shared,
+        baselines=baselines,
+        candidates=candidates,
         seeds=seeds,
         windows=windows,
         first_seed=first_seed,
         all_seeds=all_seeds,
-        platform=profile,
-        baseline_count=len(baselines),
+        metrics=(metrics,) if isinstance(metrics, str) else tuple(metrics),
+        gates=(gates,) if isinstance(gates, str) else tuple(gates),
+        floor=floor,
+        confidence=confidence,
+        has_estimates=not skip_estimates,
     )
-    plan = create_plan(
-        request, *prepare_arms([*baselines, *others], common, setting.limits, [setting.workload], own.catalog)
-    )
+    experiment = plan_experiment(request, _LOG.warning, own.catalog)
+    [plan] = experiment.plans
+    if baseline == "spread" and plan.setting.platform == KUBE.name:
+        plan = replace(plan, notes=(*plan.notes, "The baseline is spread; baseline=None compares with kube-scheduler"))
     trial = Trial(plan, own_chance=own.chance)
     report = trial.run(SerialBackend(partial(_run_job, own.catalog)))
     if report.interrupted:
@@ -183,7 +159,7 @@ def compare(
     if advice := advise_on_estimates(
         [run for arm in plan.arms for run in trial.outcomes(arm.name).values()], "skip_estimates=True"
     ):
-        logging.getLogger(__name__).warning(advice)
+        _LOG.warning(advice)
     return _to_result(with_advice(report, trial, own.catalog).for_readers())
 
 
@@ -236,6 +212,26 @@ class _OwnCode:
         self.chance: dict[str, str] = {}
         #: {kind: {name in the catalog: the object}}
         self._given: dict[str, dict[str, object]] = {}
+
+    def add_arms(
+        self,
+        side: str,
+        strategies: object,
+        plugins: object,
+        parameters: Mapping[str, Any] | None,
+        rebalance: object,
+        queue: object,
+    ) -> ArmChoices:
+        """Return the choices for the arguments of `compare` that begin with "baseline" or "candidate"."""
+        if not isinstance(strategies, list | tuple):
+            strategies = [strategies] if strategies else []
+        return ArmChoices(
+            strategies=[self.add_strategy(one, side, "score") for one in strategies],
+            rebalancers=[self.add_strategy(rebalance, "rebalance", "rebalance")] if rebalance else (),
+            plugins=[self.add_plugin(one, to_plugin) for one in list_plugins(plugins)],
+            queues=[self.add_plugin(queue, to_queue, QUEUE_PREFIX)] if queue else (),
+            parameter_sets=[to_parameters(parameters)],
+        )
 
     def add_strategy(self, given: object, argument: str, method: str) -> str:
         """Return the name or file of a strategy. The arguments are as for `to_strategy`."""

@@ -4,20 +4,23 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.api.quantities import parse_long_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.trial_folder import load_runs
+from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+from swarmlab.laboratory.experiment.run_host import check_move_settings
 from swarmlab.laboratory.experiment.runs import (
     WITHOUT_ESTIMATES,
+    Arm,
     CandidateLimits,
-    Run,
     RunResult,
     advise_on_estimates,
-    fill_seed,
     parse_preemption_cost,
 )
-from swarmlab.laboratory.experiment.simulate import check_move_settings, simulate
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
 from swarmlab.plugin.hosting.loading import Catalog
 from swarmlab.plugin.hosting.python_arguments import (
@@ -74,24 +77,16 @@ def run_workload(
     )
     queue_name, queue_plugin = to_queue("" if queue is None else queue)
     specs, offers = name_plugins(plugins)
-    run = Run(
-        workload=fill_seed(to_path_text(workload, "workload"), seed),
-        cluster=fill_seed(to_path_text(cluster or "", "cluster"), seed),
+    durations = {"checkpoint": checkpoint, "move_time": move_time, "warmup": warmup, "horizon": horizon}
+    inputs = to_inputs(workload, cluster, platform, preemption_cost, **durations)
+    arm = Arm(
         strategy=chosen if isinstance(chosen, str) else chosen.name,
         rebalance=moving if isinstance(moving, str) else moving.name,
         parameters=to_parameters(parameters),
         plugins=specs,
         queue=queue_name,
-        preemption_cost=parse_preemption_cost(preemption_cost),
-        checkpoint=parse_long_duration(checkpoint),
-        move_time=parse_long_duration(move_time),
-        platform=platform,
-        seed=seed,
-        warmup=parse_long_duration(warmup),
-        horizon=parse_long_duration(horizon),
-        limits=CandidateLimits(in_process=True),
-        metrics=WITHOUT_ESTIMATES if skip_estimates else (),
     )
+    run = replace(arm.run(inputs.to_setting(), seed), metrics=WITHOUT_ESTIMATES if skip_estimates else ())
     if run.rebalance == run.strategy and not isinstance(moving, str) and moving is not chosen:
         raise api.InvalidSpec(f"strategy and rebalance both have the name {run.strategy!r}, wanted: different names")
     own = Catalog({} if isinstance(moving, str) else {moving.name: (moving, "")}, offers)
@@ -101,6 +96,20 @@ def run_workload(
     if advice := advise_on_estimates([result], "skip_estimates=True"):
         logging.getLogger(__name__).warning(advice)
     return result
+
+
+def to_inputs(
+    workload: PathArgument, cluster: PathArgument, platform: str, preemption_cost: str, **durations: str
+) -> ExperimentInputs:
+    """Return the inputs for these arguments of `run_workload` or `compare`. Raises InvalidSpec."""
+    inputs = ExperimentInputs(
+        workload=to_path_text(workload, "workload"),
+        cluster=to_path_text(cluster or "", "cluster"),
+        platform=platform,
+        preemption_cost=parse_preemption_cost(preemption_cost),
+        limits=CandidateLimits(in_process=True),
+    )
+    return replace(inputs, **{name: parse_long_duration(text) for name, text in durations.items()})
 
 
 def to_parameters(given: Mapping[str, Any] | None) -> dict[str, str]:

@@ -16,7 +16,7 @@ import pytest
 from command_line import SWARMLAB, run_command
 from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 
-from swarmlab.laboratory.ab.planning import WORKLOAD
+from swarmlab.laboratory.experiment.default_workloads import WORKLOAD
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -118,7 +118,9 @@ class Reader:
         # Simulations run in this process, which has the imports that others would need.
         patch.setattr("os.cpu_count", lambda: 1)
         # `ab` without a workload compares for ten minutes of virtual time. Its verdicts are clear after three.
-        patch.setattr("swarmlab.laboratory.ab.planning.WORKLOAD", WORKLOAD.replace("span=10m", "span=3m"))
+        patch.setattr(
+            "swarmlab.laboratory.experiment.default_workloads.WORKLOAD", WORKLOAD.replace("span=10m", "span=3m")
+        )
 
     def __enter__(self) -> Self:
         return self

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport, lacks_failures
@@ -40,7 +41,16 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
         hints = tuple(_suggest_objectives(comparison, arms))
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same, objective_hints=hints))
-    return _with_commands(replace(report, comparisons=tuple(comparisons)), trial, own)
+    report = replace(report, comparisons=tuple(comparisons), run_commands=tuple(_list_run_commands(trial)))
+    return _with_commands(report, trial, own)
+
+
+def _list_run_commands(trial: Trial) -> Iterator[str]:
+    plan = trial.plan
+    runs = [trial.outcomes(arm.name).get(plan.first_seed) for arm in plan.arms]
+    names_nodes = any(run.reasons.names_nodes for run in runs if run and run.reasons)
+    for arm in plan.arms:
+        yield write_run_command(plan, arm, plan.first_seed, names_nodes=names_nodes)
 
 
 def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iterator[str]:

@@ -21,12 +21,11 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
     KUBE,
     PROFILES,
     SWARMLAB,
-    choose_placer,
     find_source,
     places_as,
 )
+from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Arm, Run
-from swarmlab.laboratory.experiment.simulate import open_host
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.trace import Trace, is_global, join_names
 from swarmlab.plugin import Catalog, Host
@@ -226,7 +225,7 @@ def _to_live_arm(arm: Arm, setting: Run, origin: WorkloadOrigin, own: Catalog | 
             settings=settings,
             mode=mode,
             places=not places_as(profile, run, host),
-            is_predicted=run.platform == profile.name and choose_placer(profile, run, host) == profile.placer,
+            is_predicted=run.platform == profile.name and run.placer == profile.placer,
             needs_samples=reads_workload and (parameters.get("usage") == "on" or _may_read_usage(arm)),
         )
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -46,7 +46,6 @@ from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, RunResult, is_about_site
-from swarmlab.plugin.hosting.registry import MOVER
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
@@ -84,7 +83,6 @@ class Trial:
         self.plan = plan
         self._versions = dict(versions or {})
         self._arms = {arm.name: arm for arm in plan.arms}
-        self._start = self._choose_start()
         self._runs = PairedRuns(self._arms, self._create_job, self._without_unused_rows)
         #: {arm: {seed: result}}
         self.results = self._runs.results
@@ -151,15 +149,6 @@ class Trial:
                     del results[seed]
             yield from self._runs.run(seeds, backend)
 
-    def _choose_start(self) -> Literal["input", "events", "empty"]:
-        """Return `Run.start` for all arms. A candidate that only places tasks needs some to place."""
-        plan = self.plan
-        if not all(version.knows_start for version in self._versions.values()):
-            return "empty"
-        movers = {*plan.rebalancing_arms, *(arm.name for arm in plan.arms if arm.ref and _names_a_mover(arm))}
-        is_about_moves = movers - {arm.name for arm in plan.baselines} or (movers and plan.placing_alike)
-        return "input" if is_about_moves or plan.is_about_power else "events"
-
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
         if result.reasons is not None:
@@ -204,7 +193,7 @@ class Trial:
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
-        run = replace(run, reasons=True, start=self._start, stateful_measures=self._stateful)
+        run = replace(run, reasons=True, stateful_measures=self._stateful)
         if seed == self.plan.first_seed:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
@@ -418,11 +407,6 @@ class Trial:
 
 def _create_finders(plan: TrialPlan) -> dict[str, DifferenceFinder]:
     return {baseline.name: DifferenceFinder([baseline, *plan.candidates]) for baseline in plan.baselines}
-
-
-def _names_a_mover(arm: Arm) -> bool:
-    """Return whether the flags show that an arm moves tasks. The code of another version cannot be loaded here."""
-    return bool(arm.rebalance) or arm.strategy == MOVER
 
 
 def _require_places(runs: RunPairs) -> None:

@@ -10,6 +10,7 @@ from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
 )
+from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult
 
 MORE_INSTANCES = "Give one file for each seed, as in app-{seed}.csv, or cut a long trace with --windows N."
@@ -22,8 +23,9 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     arms: tuple[Arm, ...]
     #: An assumed objective is that of the first baseline.
     baseline_count: int = 1
-    #: Cluster, workload, warm-up and horizon of all runs. Its strategy and seed are not used.
+    #: As in `Conditions`. The setting also says what is measured.
     setting: Run
+    fallback: str = ""
     seeds: int = 30
     first_seed: int = 1
     rules: ComparisonRules = ComparisonRules()
@@ -73,6 +75,13 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     def has_intervals(self) -> bool:
         """Whether readers get intervals: the seeds vary the workload, or what varies on a real site, too."""
         return not self.same_tasks or any(arm.is_site_model for arm in self.arms)
+
+    def describe_platform(self) -> str:
+        """Return the end of a caption that names the platform; empty if the workload has none."""
+        if not self.setting.platform:
+            return ""
+        reason = f", since {self.fallback}" if self.fallback else ""
+        return f"; platform: {PROFILES[self.setting.platform].title}{reason}"
 
     def setting_at(self, seed: int) -> Run:
         """Return the setting of the runs of a seed."""
@@ -124,6 +133,8 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Those of them that point to a bug in a plugin.
     plugin_notes: tuple[str, ...] = ()
+    #: For each arm, the command that repeats its first run.
+    run_commands: tuple[str, ...] = ()
     #: Command that repeats the comparison, and version that ran it.
     command: str = ""
     version: str = ""
@@ -155,7 +166,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
 
 def lacks_failures(plan: TrialPlan, runs: Sequence[RunResult]) -> bool:
     """Return whether these runs only deploy a stack or manifests, so that an arm has had no reason to move tasks."""
-    if not plan.setting.follows_placer or plan.same_tasks or plan.has_instances or plan.window or not runs:
+    if not plan.arms[-1].placer or plan.same_tasks or plan.has_instances or plan.window or not runs:
         return False
     # Usage can overload a node without a failure.
     return not any(

@@ -1,4 +1,4 @@
-"""Decides whether a run begins with the placement that its input shows, and describes its start and its end."""
+"""Applies `Run.start` to the placement that an input shows, and describes the start and the end of a run."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -6,9 +6,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.framework.store import Snapshot
-from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
@@ -16,8 +14,6 @@ from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.sources import list_steps
 from swarmlab.laboratory.traces.start_nodes import REDEPLOY
 from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
-from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.loading import to_plugin_name
 from swarmlab.plugin.hosting.usage_history import slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live, is_pending
 
@@ -40,19 +36,14 @@ def is_static(run: Run, trace: Trace) -> bool:
     return bool(trace.at[-1] < 2 * api.SECOND and (trace.lifetime == ENDLESS).all())
 
 
-def keeps_nodes(run: Run, trace: Trace, host: Host) -> bool:
-    """Return whether the tasks begin on the nodes that the trace names. See `Run.start`."""
+def keeps_nodes(run: Run, trace: Trace) -> bool:
+    """Return whether the tasks begin on the nodes that the trace names. See `Start`."""
     if trace.start is None or run.start == "empty":
         return False
     if run.start == "input" or trace.start.has_newcomers or not is_static(run, trace):
         return True
-    if run.follows_placer and any(read_lifecycle(kind.labels).opt_in for kind in trace.kinds):
-        return True  # The rollouts give a strategy pods to place.
-    if run.start == "events":
-        return False
-    placing = set(list_placing_plugins(host)) - {hook.plugin for hook in host.hooks.powers}
-    has_own_rules = not placing.isdisjoint(map(to_plugin_name, run.plugins))
-    return can_move(host, find_settings(run.parameters, host)) or (run.strategy == "spread" and not has_own_rules)
+    # The rollouts give a strategy pods to place.
+    return bool(run.placer) and any(read_lifecycle(kind.labels).opt_in for kind in trace.kinds)
 
 
 def describe_empty_start(run: Run, trace: Trace) -> list[str]:
@@ -61,7 +52,7 @@ def describe_empty_start(run: Run, trace: Trace) -> list[str]:
         return []
     why = "nothing arrives, fails or moves, so a strategy would have no task to place"
     if run.start == "empty":
-        why = "the version of one arm cannot begin with a placement"
+        why = "the version of one arm cannot begin with a placement" if run.reasons else "--start is empty"
     return [f"The start is an empty cluster, and not the placement in {trace.start.source}: {why}"]
 
 
@@ -72,7 +63,7 @@ def describe_unknown_start(run: Run, trace: Trace, given: TraceStart | None) -> 
     """
     if run.start != "input" or (trace.node != NO_NODE).any() or not _is_own_cluster(trace) or not is_static(run, trace):
         return []
-    if "redeploy" in list_steps(run.workload):
+    if not run.reasons or "redeploy" in list_steps(run.workload):
         return []
     if given and (given.containers or len(given.names) > 1):
         return []  # Another note says why the machines do not fit these nodes.

@@ -69,6 +69,15 @@ def fill_seed(text: str, seed: int) -> str:
     return text.replace(SEED, str(seed))
 
 
+#: Who places new tasks: the arm's strategy, the platform's scheduler, or the strategy for the tasks that have opted in.
+#: Empty: the strategy, and a platform decides only about failover and moves.
+Placer = Literal["", "strategy", "platform", "opt-in"]
+#: When tasks begin on the nodes that the input names. "input": always; "events": if anything arrives or fails;
+#: "empty": never. `resolve` replaces "moves" by "input" if a candidate moves tasks, and otherwise by "events". It does
+#: the same by default, except that the platform's scheduler alone stands for the cluster as it is.
+Start = Literal["", "moves", "input", "events", "empty"]
+
+
 class Run(api.Value, frozen=True, kw_only=True):
     """Settings of a run. Equal settings give equal results in every process and Python version."""
 
@@ -92,8 +101,9 @@ class Run(api.Value, frozen=True, kw_only=True):
     move_time: api.Duration = api.Duration(0)
     #: Value of `--platform`: whose rules for failover and moves apply. Empty: the workload selects it.
     platform: str = ""
-    #: Whether the platform also decides who places tasks. If not, `strategy` places all of them.
+    #: Whether the platform also decides who places tasks. `resolve` then sets `placer`, which 0.8.0 did not store.
     follows_placer: bool = False
+    placer: Placer = ""
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0
@@ -101,9 +111,7 @@ class Run(api.Value, frozen=True, kw_only=True):
     warmup: api.Duration = api.Duration(0)
     #: Virtual time at which the run ends; 0: at the end of the workload. Jobs alone end it with the last one.
     horizon: api.Duration = api.Duration(0)
-    #: When tasks begin on the nodes that the input names. "input": always; "events": if anything arrives or fails;
-    #: "empty": never. By default also if tasks can move, or if `spread` alone stands for the cluster as it is.
-    start: Literal["", "input", "events", "empty"] = ""
+    start: Start = ""
     #: Objective of `optimal` for the comparison of plans with the best ones; empty: no comparison.
     regret: str = ""
     limits: CandidateLimits = OWN_FILES
@@ -210,7 +218,8 @@ class RunReasons(api.Value, frozen=True):
     has_replicas: bool = True
     #: A sentence if much of someone's own cluster has no node at the end; or empty.
     placeless: str = ""
-    #: Whether tasks began on the nodes that the input names.
+    #: Whether the input names the nodes of its tasks, and whether they began there.
+    names_nodes: bool = False
     has_start: bool = False
     #: Those notes of the run that say where tasks are at its start and at its end.
     placement_notes: tuple[str, ...] = ()
@@ -365,6 +374,9 @@ class Arm(api.Value, frozen=True, kw_only=True):
     ref: str = ""
     #: As in `Run`.
     luck: int = 0
+    #: From `resolve`: who places its tasks, and the defaults that its strategy has as the model of the platform.
+    placer: Placer = ""
+    platform_parameters: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def label(self) -> str:
@@ -379,7 +391,8 @@ class Arm(api.Value, frozen=True, kw_only=True):
             cluster=fill_seed(self.cluster or setting.cluster, seed),
             strategy=self.strategy,
             rebalance=self.rebalance,
-            parameters=self.parameters,
+            parameters={**self.platform_parameters, **self.parameters},
+            placer=self.placer,
             plugins=self.plugins,
             queue=self.queue,
             seed=seed,

@@ -4,7 +4,7 @@ import gzip
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -15,17 +15,15 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.api.quantities import format_duration, parse_duration
-from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX, ObstacleCounter
+from swarmlab.control_plane.virtual.move_obstacles import ObstacleCounter
 from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.control_plane.virtual.simulation import (
     ObservedCluster,
     find_settings,
-    load_simulation_host,
 )
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import EPOCH, encode_log_line
 from swarmlab.framework.metrics.quality import percentile
-from swarmlab.laboratory.experiment.candidate_process import open_catalog
 from swarmlab.laboratory.experiment.job_metrics import (
     JOB_METRICS,
     count_waiting,
@@ -36,8 +34,7 @@ from swarmlab.laboratory.experiment.job_metrics import (
     with_plugin_metrics,
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
-from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
-from swarmlab.laboratory.experiment.platforms.profiles import choose_placer, choose_profile, find_parameters
+from swarmlab.laboratory.experiment.platforms.profiles import choose_profile, places_as
 from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
@@ -49,6 +46,8 @@ from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, ch
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.repacking import empty_view
+from swarmlab.laboratory.experiment.resolve import resolve_run
+from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.laboratory.experiment.run_start import (
     SETTLING,
@@ -80,16 +79,14 @@ from swarmlab.laboratory.traces.trace import (
     report_notes,
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
-from swarmlab.plugin import ClusterView, Group, Host, NodePeriod, Strategy, with_default_plugins
+from swarmlab.plugin import ClusterView, Group, Host, NodePeriod, Strategy
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import (
     Catalog,
     is_file,
-    queue_specs,
     split_spec,
     to_plugin_name,
-    with_offers,
 )
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 from swarmlab.scheduling.facts.task_states import is_live
@@ -181,8 +178,8 @@ def simulate(
         PluginError: The strategy is unknown or has returned an invalid result.
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
-    with open_host(run, strategy, queue, own) as host:
-        return simulate_with_host(run, host, log=log, progress=progress, watch=watch, trace=trace, on_end=on_end)
+    with open_run(run, strategy, queue, own) as (resolved, host):
+        return simulate_with_host(resolved, host, log=log, progress=progress, watch=watch, trace=trace, on_end=on_end)
 
 
 def simulate_with_host(
@@ -209,44 +206,17 @@ def simulate_with_host(
 
 
 @contextmanager
-def open_host(
+def open_run(
     run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
-) -> Iterator[Host]:
-    """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
-    specs = [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
-    with open_catalog(specs, run.limits, run.checkout) as catalog, ExitStack() as copies:
-        if queue is not None:
-            catalog = with_offers(catalog, Catalog(plugins=dict.fromkeys(queue_specs(run.queue), (queue, ""))))
-        if own is not None:
-            catalog = with_offers(catalog, own)
-        host = load_simulation_host(
-            strategy or run.strategy,
-            run.plugins,
-            find_parameters(run),
-            queue=run.queue,
-            rebalance=run.rebalance,
-            regret=run.regret,
-            catalog=catalog,
-        )
-        for plugins, checkout in (run.measures, None), (run.baseline_measures, run.baseline_checkout):
-            if plugins:
-                options = {key: value for each in plugins.values() for key, value in each.items()}
-                other = Run(workload="", strategy="spread", plugins=(*plugins,), parameters=options, limits=run.limits)
-                host.measuring_hosts.append(copies.enter_context(open_host(replace(other, checkout=checkout), own=own)))
-        yield host
-
-
-def check_move_settings(
-    run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
-) -> None:
-    """Raise InvalidSpec if a setting of the rebalancer is wrong or has no effect. The arguments are as for `simulate`.
-
-    `simulate` accepts settings without an effect, since the arms of a comparison share theirs.
-    """
-    if any(key.startswith(SETTING_PREFIX) for key in run.parameters):
-        with open_host(run, strategy, queue, own) as host:
-            if not can_move(host, settings := find_settings(run.parameters, host)):
-                refuse_unused_settings(settings, host.strategy.name, [run.workload])
+) -> Iterator[tuple[Run, Host]]:
+    """Yield the run with its resolved conditions, and its host. The arguments are as for `simulate`."""
+    with open_host(run, strategy, queue, own) as host:
+        resolved = resolve_run(run, host)
+        if resolved.parameters == run.parameters:
+            yield resolved, host
+            return
+    with open_host(resolved, strategy, queue, own) as host:
+        yield resolved, host
 
 
 def simulate_trace(
@@ -265,6 +235,7 @@ def simulate_trace(
 
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
+    run = resolve_run(run, host)
     run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
     unmodelled: Sequence[str] = ()
     if trace.jobs and trace.machines and SLURM_SITE in trace.machines[0].labels:
@@ -277,7 +248,7 @@ def simulate_trace(
         unmodelled = list_unmodelled(trace.machines)
     else:
         trace = shape_for_machines(trace)
-    keeps_tasks, given_start = keeps_nodes(run, trace, host), trace.start
+    keeps_tasks, given_start = keeps_nodes(run, trace), trace.start
     trace = fit_to_machines(trace, report := SkippedRows(), keeps_tasks=keeps_tasks)
     if trace.start and not keeps_tasks:
         trace, notes = redeploy(trace), [*describe_empty_start(run, trace), *notes]
@@ -332,7 +303,7 @@ def simulate_trace(
         if reasons := result.reasons:
             reasons = replace(reasons, input_notes=input_notes, missing_load=describe_missing_load(trace))
             reasons = replace(reasons, overload=metrics.read_overload(), has_replicas=any(map(is_service, trace.kinds)))
-            reasons = replace(reasons, placement_notes=tuple(placements))
+            reasons = replace(reasons, placement_notes=tuple(placements), names_nodes=given_start is not None)
             too_large = int(prepared.rejected.sum())
             placeless = "" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed)
             result = replace(result, reasons=replace(reasons, placeless=placeless, has_start=bool(prepared.started)))
@@ -440,9 +411,9 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
     if profile.has_pods:
         from swarmlab.laboratory.experiment.platforms.pods import with_pod_rules  # Most runs can save this import.
 
-        trace = with_pod_rules(trace, needs_opt_in=bool(trace.start) and choose_placer(profile, run, host) == "opt-in")
+        trace = with_pod_rules(trace, needs_opt_in=bool(trace.start) and run.placer == "opt-in")
     specs = [task_spec(kind) for kind in trace.kinds]
-    is_real = run.follows_placer and trace.start is not None and trace.start.has_machines
+    is_real = run.placer and trace.start is not None and trace.start.has_machines
     nodes = _nodes(trace.machines, trace.events, None if is_real else run.decision_seed)
     elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
     if elastic:
@@ -469,6 +440,8 @@ def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> Prepar
     _check_times(run, end)
     if elastic and elastic.is_size_ignored(rejected.mask | ~arrives):
         notes = [*notes, "No elastic job gets faster with a further task: does swarmlab_speed read job.size?"]
+    if run.placer == "platform" and not run.reasons and not places_as(profile, run, host):
+        notes = [*notes, f"{profile.title} places new tasks itself, so only the moves of {run.strategy} are simulated"]
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [note for note in notes if not (host.hooks.has_site_model and note.endswith(ONLY_FOR_QUEUES))]

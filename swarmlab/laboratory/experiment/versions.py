@@ -63,8 +63,16 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
     @property
     def knows_start(self) -> bool:
         """Whether its runs can begin with the placement that their input shows."""
-        module = "lib/python*/site-packages/swarmlab/laboratory/experiment/run_start.py"
-        return not self.python or any(Path(self.python).parent.parent.glob(module))
+        return self._has_module("run_start.py")
+
+    @property
+    def has_profiles(self) -> bool:
+        """Whether its runs can follow the rules of a platform."""
+        return self._has_module("platforms/profiles.py")
+
+    def _has_module(self, file: str) -> bool:
+        pattern = f"lib/python*/site-packages/swarmlab/laboratory/experiment/{file}"
+        return not self.has_swarmlab or any(Path(self.python).parent.parent.glob(pattern))
 
     def find_missing(self, arm: Arm, limits: CandidateLimits) -> str:
         """Return which file, class or name of the arm the commit lacks; empty if it has all."""

@@ -13,7 +13,6 @@ from swarmlab.laboratory.ab.aims import GENERAL_AIMS, RunMeasures, find_levels
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import needs_normality
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.platform_choice import describe_platform
 from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
@@ -84,7 +83,7 @@ def to_overview(report: TrialReport) -> ReportOverview:
     report, common = _with_short_names(report)
     cluster = plan.arms[0].cluster or plan.setting.cluster
     caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
-    caption += describe_platform(plan.setting)
+    caption += plan.describe_platform()
     caption += f"; candidates: {common}" if common else ""
     return _create(report, _write_headline(report), [*_list_rows(report)], caption, notes)
 
@@ -119,7 +118,7 @@ def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
         sweep.reports[0],
         [f"On {name}: {' '.join(_write_headline(report))}" for name, report in pairs],
         [row._replace(title=f"{row.title}, {name}") for name, row in rows],
-        "; ".join(dict.fromkeys(_describe_sample(one) + describe_platform(one.plan.setting) for one in sweep.reports)),
+        "; ".join(dict.fromkeys(_describe_sample(one) + one.plan.describe_platform() for one in sweep.reports)),
         list(dict.fromkeys(note for _, note in ranked)),
     )
 

@@ -10,7 +10,6 @@ from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUS
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.platform_choice import describe_platform
 from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
@@ -152,7 +151,7 @@ def describe_conditions(report: TrialReport) -> str:
         seeds += f" of {plan.seeds}, interrupted"
     elif report.seeds < plan.seeds:
         seeds += f" of {plan.seeds}, stopped because {_why_stopped(report)}"
-    return printable(f"{plan.setting.workload}{where}{describe_platform(plan.setting)}; {seeds}")
+    return printable(f"{plan.setting.workload}{where}{plan.describe_platform()}; {seeds}")
 
 
 def _why_stopped(report: TrialReport) -> str:

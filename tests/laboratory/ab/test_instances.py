@@ -9,7 +9,7 @@ from command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import compare, run_workload
-from swarmlab.laboratory.ab.instances import find_instances
+from swarmlab.laboratory.experiment.instances import find_instances
 
 TASKS = "arrival,service,count,cpus\n0,web,N,1\n"
 MACHINES = "name,cpus,memory\na,N,8GiB\n"

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.cluster_commands import find_origin
-from swarmlab.laboratory.ab.platform_choice import find_platform, with_platform
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
+from swarmlab.laboratory.experiment.platforms.platform_choice import find_platform
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
-from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
+from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import MachineEvent
 from swarmlab.laboratory.traces.sources import open_trace
@@ -130,9 +130,9 @@ def test_opting_in_places_single_replicas_again():
     singles[1]["metadata"]["namespace"], singles[2]["spec"]["volumes"] = "kube-system", MOUNT
     write_inventory("app.json", to_node("a"), to_node("b"), *singles, to_pod("web-1", "a"), to_pod("web-2", "a"))
     assert [*list_opt_ins(open_trace("app.json"))] == ["default/web", "default/api", "default/wiki"]
-    counts, result = play(strategy="rebalance", follows_placer=True)
+    counts, result = play(strategy="rebalance", platform="kubernetes", follows_placer=True)
     assert (counts, result.metrics["moves"]) == ([3, 3], 3)
-    assert play(strategy="kube", follows_placer=True)[0] == [6, 0]
+    assert play(strategy="kube", platform="kubernetes", follows_placer=True)[0] == [6, 0]
     assert play(strategy="rebalance")[0] == [5, 1]
 
 
@@ -188,7 +188,7 @@ def test_the_checks_of_the_docker_mover_apply(setting):
     [
         ({}, "same", "platform: Docker Swarm"),
         ({"platform": "swarmlab"}, "better", "A Docker Swarm cannot deliver this"),
-        ({"metrics": "imbalance_memory"}, "better", "A Docker Swarm cannot deliver this"),
+        ({"metrics": "imbalance_memory"}, "same", "platform: Docker Swarm"),
         ({"candidate": "least-allocated"}, "better", "platform: the built-in orchestrator"),
         ({"candidate": ["least-allocated", "rebalance"]}, "same", "need the built-in orchestrator: least-allocated"),
     ],
@@ -261,7 +261,9 @@ def test_rollouts_do_not_dilute_the_share_of_pending_pods():
     pending = to_pod("big", "", "big-1")
     pending["spec"]["nodeSelector"] = {"disk": "none"}
     write_inventory("app.json", to_node("a"), to_node("b"), pending, to_pod("web-1", "a"), to_pod("web-2", "a"))
-    kept, rolled = (play(strategy=name, follows_placer=True)[1].metrics for name in ("kube", "rebalance"))
+    kept, rolled = (
+        play(strategy=name, platform="kubernetes", follows_placer=True)[1].metrics for name in ("kube", "rebalance")
+    )
     assert (rolled["moves"], rolled["placed"], rolled["unplaced"]) == (1, kept["placed"], kept["unplaced"])
 
 
@@ -295,13 +297,13 @@ def test_a_table_that_was_imported_from_manifests_keeps_its_platform():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("flags", "baseline"), [("", "kube"), ("--platform=swarmlab", "spread"), ("--metric=imbalance_cpu", "spread")]
+    ("flags", "baseline"), [("", "kube"), ("--platform=swarmlab", "spread"), ("--metric=imbalance_cpu", "kube")]
 )
 def test_the_input_selects_the_baseline(flags, baseline):
     write_inventory("app.json", to_node("a"), to_node("b"), *(to_pod(f"web-{number}", "a") for number in range(4)))
     out = run_command(f"ab --workload=app.json --candidate=rebalance --seeds=6 --jobs=1 {flags}".split()).out
     assert f"rebalance is better than {baseline}" in out
-    assert ("Kubernetes may not deliver" in out) == bool(flags)
+    assert ("Kubernetes may not deliver" in out) == (baseline == "spread")
 
 
 @pytest.mark.parametrize(
@@ -318,11 +320,3 @@ def test_the_manual_has_the_profiles():
     assert rows["`--platform`"] == [f"`{name}`" for name in PROFILES]
     assert rows["default baseline"] == [f"`{one.baseline}`" for one in PROFILES.values()]
     assert rows["failure detection time"] == [api.format_duration(one.lost_after) for one in PROFILES.values()]
-
-
-@pytest.mark.parametrize(("has_moves", "platform"), [(True, "docker"), (False, "swarmlab")])
-def test_docker_is_simulated_only_for_arms_that_move(has_moves, platform):
-    setting, arms = Run(workload="", strategy=""), [Arm(strategy="spread")] * 2
-    assert (
-        with_platform(setting, PROFILES["docker"], arms, 1, is_explicit=False, has_moves=has_moves).platform == platform
-    )

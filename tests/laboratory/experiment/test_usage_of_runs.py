@@ -12,8 +12,8 @@ from command_line import run_command
 from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory import run_workload
-from swarmlab.laboratory.ab.planning import BATCH_WORKLOAD
 from swarmlab.laboratory.experiment import run_metrics, usage_meter
+from swarmlab.laboratory.experiment.default_workloads import BATCH_WORKLOAD
 from swarmlab.laboratory.experiment.measures import find_metric
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"

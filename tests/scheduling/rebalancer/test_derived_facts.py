@@ -4,8 +4,9 @@ import pytest
 from long_cluster import silent_agents  # noqa: F401
 from test_progress_with_features import RandomFeatures
 
+from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.laboratory.experiment.simulate import open_host, simulate
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import MINUTE, TaskState
 from swarmlab.plugin.hosting.processes.plugin_process import _ProcessConnection
 from swarmlab.scheduling.rebalancer import automatic_plans

@@ -200,6 +200,9 @@ def _print_details(report: TrialReport) -> None:
             if effects:
                 print(title)
                 show(effects, EFFECTS, output="wide")
+    print("\nTo repeat the first run of each arm:")
+    for command in report.run_commands:
+        print(f"    {printable(command)}")
     print()
     for note in reader_notes(report):
         print(note)

@@ -7,7 +7,8 @@ from msgspec import structs
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.laboratory.ab.planning import CLUSTER, SEEDS, WORKLOAD
+from swarmlab.laboratory.ab.seeds import SEEDS
+from swarmlab.laboratory.experiment.default_workloads import CLUSTER, WORKLOAD
 
 #: The light workload gets so many times the seeds: its runs are short, and few of them differ.
 _LIGHT_FACTOR = 10

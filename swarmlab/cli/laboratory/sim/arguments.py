@@ -42,6 +42,12 @@ def run_arguments(parser: Parser) -> None:
     add_move_time(parser)
     add_skip_estimates(parser)
     add_platform(parser)
+    parser.value(
+        "--start",
+        ("input", "events", "empty"),
+        "when to keep the placement that the workload shows: always, if anything arrives or fails, or never (default: "
+        "input for a rebalancer or plain spread, otherwise events)",
+    )
     parser.value("--seed", "N", "random seed (default 0)", count)
     parser.value("--warmup", "DURATION", "exclude this initial simulated time from the metrics (default 0)", span)
     parser.value(

@@ -36,10 +36,12 @@ def run(options: argparse.Namespace) -> int:
             setattr(options, flag, fill_seed(text, options.seed or 0))
     _check_flags(options)
     from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
-    from swarmlab.laboratory.experiment.simulate import check_move_settings
+    from swarmlab.laboratory.experiment.run_host import check_move_settings
 
     runs = _runs(options)
     check_move_settings(runs[0])
+    if options.start:
+        _require_placement(runs[0])
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     start, end_state = time.monotonic(), EndState(options.explain)
     with ExitStack() as stack:
@@ -109,25 +111,37 @@ def _check_flags(options: argparse.Namespace) -> None:
             raise UsageError(f"--page and --html need a scenario; {remedy}", "swarmlab sim run")
 
 
+def _require_placement(run: "Run") -> None:
+    from swarmlab.laboratory.traces.sources import is_scenario, open_trace
+
+    if is_scenario(run.workload) or open_trace(run.workload, run.seed, cluster=run.cluster).start is None:
+        wanted = "a workload that names the nodes of its tasks, such as a cluster export"
+        raise UsageError(f"--start has no effect on {run.workload}, wanted: {wanted}", "swarmlab sim run")
+
+
 def _runs(options: argparse.Namespace) -> list["Run"]:
     """Return the run that is reported, and then those that a page or Grafana shows beside it."""
     from msgspec.structs import replace
 
-    from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
+    from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+    from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Arm
 
     # The estimates fill the cluster through the user's code, again and again.
     has_files = any(".py" in spec or "/" in spec for spec in (options.strategy or "", *options.plugin))
     is_for_programs = options.results or options.output not in ("table", "wide")
     metrics = WITHOUT_ESTIMATES if options.skip_estimates or (has_files and not is_for_programs) else ()
-    setting = call_with_flags(
-        Run,
-        options,
-        workload=options.scenario or options.workload,
+    workload = options.scenario or options.workload
+    inputs = call_with_flags(ExperimentInputs, options, workload=workload, limits=limits_of(options))
+    arm = Arm(
         strategy=options.strategy or "spread",
+        rebalance=options.rebalance or "",
+        queue=options.queue or "",
         parameters=labels("--set", options.set),
         plugins=tuple(options.plugin),
+    )
+    setting = replace(
+        arm.run(inputs.to_setting(), options.seed or 0),
         regret=_objective(options),
-        limits=limits_of(options),
         scene=wants_page(options),
         # Naming a metric leaves out the costly ones.
         metrics=("moves",) if options.scenario and not options.results else metrics,
@@ -175,20 +189,20 @@ def _simulate(
 ) -> tuple[list["RunResult"], list["ScenarioResult"]]:
     """Return the result of each run, and with --scenario its summary. `log` and `end_state` are of the first one."""
     from swarmlab.laboratory.experiment.runs import Interrupted
-    from swarmlab.laboratory.experiment.simulate import open_host, simulate_scenario, simulate_with_host
+    from swarmlab.laboratory.experiment.simulate import open_run, simulate_scenario, simulate_with_host
 
     results, summaries = [], []
-    for place, run in enumerate(runs):
+    for place, given in enumerate(runs):
         observers: list[RunObserver] = [export.arms[place].follow] if export else []
         shows_end = place == 0 and (options.placement or options.explain)
         on_end = end_state.read if shows_end else lambda: None
         if shows_end:
             observers.append(end_state.follow)
         observer = _join_observers(observers)
-        title = f"{run.queue or run.strategy} on {run.workload}"[:40]
+        title = f"{given.queue or given.strategy} on {given.workload}"[:40]
         with (
             progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress,
-            open_host(run) as host,
+            open_run(given) as (run, host),
         ):
             host.explained_nodes = EXPLAINED_NODES if options.explain else 0
             if options.scenario:

@@ -100,23 +100,17 @@ def _simulate(
     options: argparse.Namespace, strategy: str, live: "Trace | None"
 ) -> tuple[dict[str, dict[str, int]], tuple[str, ...]]:
     """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
-    from swarmlab.control_plane.virtual.simulation import find_settings
-    from swarmlab.laboratory.experiment.move_settings import can_move
-    from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.laboratory.experiment.simulate import check_move_settings, open_host, simulate
+    from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+    from swarmlab.laboratory.experiment.run_host import check_move_settings
+    from swarmlab.laboratory.experiment.runs import Arm
+    from swarmlab.laboratory.experiment.simulate import simulate
 
-    run = call_with_flags(
-        Run,
-        options,
-        strategy=strategy,
-        plugins=tuple(options.plugin),
-        parameters=labels("--set", options.set),
-        metrics=("placed",),
-    )
+    # The platform's scheduler is to place the tasks, as the other strategies do.
+    inputs = call_with_flags(ExperimentInputs, options, start="moves")
+    parameters = labels("--set", options.set)
+    arm = Arm(strategy=strategy, queue=options.queue or "", plugins=tuple(options.plugin), parameters=parameters)
+    run = replace(arm.run(inputs.to_setting(), options.seed or 0), metrics=("placed",))
     check_move_settings(run)
-    if strategy == "spread":  # It is to place the tasks, as the other strategies do.
-        with open_host(run) as host:
-            run = replace(run, start="" if can_move(host, find_settings(run.parameters, host)) else "events")
     end_state = EndState()
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
         result = simulate(run, trace=live, progress=progress, watch=end_state.follow, on_end=end_state.read)

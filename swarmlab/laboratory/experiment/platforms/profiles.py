@@ -1,15 +1,13 @@
-"""The profile of each platform, and the choice of one for a workload and an arm."""
+"""The profile of each platform, and that of a workload."""
 
-from collections.abc import Mapping
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.formats.kubernetes.rules import POD_LABEL
-from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins
-from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.move_settings import list_placing_plugins
+from swarmlab.laboratory.experiment.runs import Placer, Run
 from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
@@ -23,8 +21,7 @@ class PlatformProfile(NamedTuple):
     title: str
     #: The strategy that models its own scheduler.
     baseline: str
-    #: Who places new tasks: the arm's strategy, always `baseline`, or the strategy for the tasks that have opted in.
-    placer: Literal["strategy", "platform", "opt-in"]
+    placer: Placer
     #: Time until a failed node is noticed. Its tasks fail over then, unless they are pods with tolerations.
     lost_after: api.Duration
     #: Whether the `PodLifecycle` of a task decides about its failover, its claims and its moves.
@@ -78,12 +75,6 @@ def choose_profile(name: str, trace: Trace | None) -> PlatformProfile:
     return SWARMLAB if source is DOCKER and trace.about.get("format") == "recording" else source
 
 
-def find_parameters(run: Run) -> Mapping[str, str]:
-    """Return the parameters of a run. As the model of the platform, `kube` breaks ties as other arms do."""
-    is_model = run.follows_placer and (run.platform, run.strategy) == (KUBE.name, KUBE.baseline)
-    return {"ties": "paired", **run.parameters} if is_model else run.parameters
-
-
 def list_own_placing_plugins(host: Host) -> tuple[str, ...]:
     """Return the plugins that affect placement, beside those that every cluster has and the sources of usage."""
     usual = {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)}
@@ -94,13 +85,3 @@ def places_as(profile: PlatformProfile, run: Run, host: Host) -> bool:
     """Return whether the arm has only the code that models the platform's own scheduler, beside its moves."""
     has_parameters = not run.rebalance and any("." not in key and key != "ties" for key in run.parameters)
     return run.strategy == profile.baseline and not (list_own_placing_plugins(host) or has_parameters or run.queue)
-
-
-def choose_placer(profile: PlatformProfile, run: Run, host: Host) -> str:
-    """Return `PlatformProfile.placer` for one arm. One that the platform cannot run keeps its own placement."""
-    if not run.follows_placer or host.hooks.powers:
-        return "strategy"
-    moves, is_native = can_move(host, find_settings(run.parameters, host)), places_as(profile, run, host)
-    if profile.placer == "platform":
-        return profile.placer if moves or is_native else "strategy"
-    return profile.placer if moves or not is_native else "strategy"

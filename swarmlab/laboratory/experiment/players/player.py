@@ -13,7 +13,7 @@ from swarmlab.control_plane.virtual.simulation import CommittingCluster, Observe
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
 from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
 from swarmlab.laboratory.experiment.move_settings import can_move
-from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB, PlatformProfile, choose_placer
+from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB, PlatformProfile
 from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePlayer
 from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
@@ -101,7 +101,6 @@ def create_player(
         return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
     settings = find_settings(run.parameters, host)
     is_exact = bool(trace.jobs or trace.usage)
-    placer = choose_placer(prepared.profile, run, host)
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,
@@ -110,9 +109,9 @@ def create_player(
         lambda scheduler: TimedComponent(scheduler, spans, debounces=not is_exact),
         exact=is_exact,
         settings=settings if can_move(host, settings) else None,
-        placing_host=_load_platform_host(prepared.profile, host) if placer == "platform" else None,
+        placing_host=_load_platform_host(prepared.profile, host) if run.placer == "platform" else None,
     )
-    if placer == "platform":  # It marks a cluster that ignores swarmlab's labels when it replaces a task.
+    if run.placer == "platform":  # It marks a cluster that ignores swarmlab's labels when it replaces a task.
         cluster.commit(api.Changes.atomic(api.Create(PROMISE_EXTENSION)))
     cluster.move_time = run.move_time
     metrics = measure(cluster)
@@ -153,7 +152,7 @@ def create_player(
             metrics.arm_recorder.read_shares = usage.read_node_shares
         if has_meter:
             power.pop_cpu_seconds, usage.on_sample = usage.pop_cpu_seconds, power.end_periods
-    if placer == "opt-in" and prepared.started:
+    if run.placer == "opt-in" and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts
 
         OptInRollouts(cluster, trace, metrics.task_counter.uncounted)

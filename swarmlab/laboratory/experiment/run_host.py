@@ -1,0 +1,66 @@
+"""Loads the strategies and plugins of a run."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+from msgspec.structs import replace
+
+from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
+from swarmlab.control_plane.virtual.simulation import (
+    find_settings,
+    load_simulation_host,
+)
+from swarmlab.laboratory.experiment.candidate_process import open_catalog
+from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.traces.sources import is_scenario
+from swarmlab.plugin import Host, Strategy, with_default_plugins
+from swarmlab.plugin.hosting.loading import (
+    Catalog,
+    queue_specs,
+    with_offers,
+)
+
+
+@contextmanager
+def open_host(
+    run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
+) -> Iterator[Host]:
+    """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
+    specs = [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
+    with open_catalog(specs, run.limits, run.checkout) as catalog, ExitStack() as copies:
+        if queue is not None:
+            catalog = with_offers(catalog, Catalog(plugins=dict.fromkeys(queue_specs(run.queue), (queue, ""))))
+        if own is not None:
+            catalog = with_offers(catalog, own)
+        host = load_simulation_host(
+            strategy or run.strategy,
+            run.plugins,
+            run.parameters,
+            queue=run.queue,
+            rebalance=run.rebalance,
+            regret=run.regret,
+            catalog=catalog,
+        )
+        for plugins, checkout in (run.measures, None), (run.baseline_measures, run.baseline_checkout):
+            if plugins:
+                options = {key: value for each in plugins.values() for key, value in each.items()}
+                other = Run(workload="", strategy="spread", plugins=(*plugins,), parameters=options, limits=run.limits)
+                host.measuring_hosts.append(copies.enter_context(open_host(replace(other, checkout=checkout), own=own)))
+        yield host
+
+
+def check_move_settings(
+    run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
+) -> None:
+    """Raise InvalidSpec if a setting of the rebalancer is wrong or has no effect. The arguments are as for `simulate`.
+
+    `simulate` accepts settings without an effect, since the arms of a comparison share theirs. A scenario commits
+    them, which shifts its later messages. So one that names its platform, to repeat such a run, may have them too.
+    """
+    if run.platform and is_scenario(run.workload):
+        return
+    if any(key.startswith(SETTING_PREFIX) for key in run.parameters):
+        with open_host(run, strategy, queue, own) as host:
+            if not can_move(host, settings := find_settings(run.parameters, host)):
+                refuse_unused_settings(settings, host.strategy.name, [run.workload])

@@ -1,0 +1,191 @@
+"""Inputs and arms decide what is simulated. Metrics, thresholds, outputs and the entry point never do."""
+
+import json
+import random
+import shlex
+
+import pytest
+from command_line import run_command
+from laboratory.input_kinds import INPUTS, write_inputs
+
+from swarmlab.laboratory import compare, run_workload
+from swarmlab.laboratory.ab.planning import plan_experiment
+from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.experiment import default_workloads
+from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
+from swarmlab.laboratory.experiment.platforms.profiles import DOCKER, SWARMLAB
+from swarmlab.laboratory.experiment.resolve import resolve
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.experiment.versions import CodeVersion
+
+MOVERS = ("--candidate rebalance", "--candidate-rebalance rebalance --set rebalancer.cluster-moves=1")
+ARMS = (
+    *MOVERS,
+    "--candidate binpack",
+    "--candidate-plugin ./roomy.py",
+    "--candidate rebalance --candidate random",
+    "--baseline spread --candidate rebalance --candidate-plugin calls",
+    "--baseline-rebalance rebalance --warmup 2s",
+)
+QUEUES = (
+    "--candidate-queue srtf --preemption-cost 20s --checkpoint 1m",
+    "--queue easy --candidate binpack --horizon 9m",
+)
+JUDGES = (
+    "--metric imbalance_memory",
+    "--metric compaction",
+    "--gate 'moves <= 5'",
+    "--gate 'unplaced <= +1' --floor 5",
+)
+OUTPUTS = ("--html r.html", "--csv r.csv", "--output results", "--openmetrics r.txt", "--junit r.xml -o json")
+KINDS = [*INPUTS, "default"]
+
+
+@pytest.fixture(autouse=True)
+def inputs(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_inputs()
+
+
+@pytest.fixture
+def ab(monkeypatch):
+    """Return a function that runs `ab`, and returns the hashes of its decision logs and its output."""
+    trials, run = [], Trial.run
+    monkeypatch.setattr(Trial, "run", lambda *given: trials.append(given[0]) or run(*given))
+
+    def call(flags):
+        done = run_command(shlex.split(f"ab --seeds 1 --jobs 1 --report-only {flags}"))
+        assert done.code == 0, done.err
+        return [one.log_sha256 for runs in trials[-1].results.values() for one in runs.values()], done.lines
+
+    return call
+
+
+def draw_experiment(kind, rng):
+    if kind == "default":
+        return rng.choice(MOVERS)
+    workload, cluster = INPUTS[kind]
+    arms = rng.choice(QUEUES if kind == "jobs" else ARMS)
+    return f"--workload '{workload}' --cluster '{cluster}' {arms} --first-seed {rng.randrange(100)}"
+
+
+@pytest.mark.search(2, quick=0)
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_metric_threshold_or_output_changes_a_decision(ab, kind, seed):
+    rng = random.Random(f"{kind} {seed}")
+    flags = draw_experiment(kind, rng)
+    assert ab(f"{flags} {rng.choice(JUDGES)} {rng.choice(OUTPUTS)}")[0] == ab(flags)[0]
+
+
+def check_commands(ab, flags):
+    logs, lines = ab(f"{flags} -o wide")
+    commands = [shlex.split(line)[1:] for line in lines if line.startswith("    swarmlab sim run")]
+    for log, words in zip(logs, commands, strict=True):
+        done = run_command([*words, "--skip-estimates"])
+        assert f"log: {log}" in done.lines, (words, done.err)
+
+
+@pytest.mark.search(2, quick=0)
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_printed_command_repeats_a_run(ab, kind, seed):
+    check_commands(ab, draw_experiment(kind, random.Random(f"{seed} {kind}")))
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        f"--workload swarm.json {MOVERS[1]} --candidate spread --baseline spread --memory-limit 4g",
+        "--workload swarm.json --candidate binpack",
+        f"--workload rejoin.yml {MOVERS[1]}",
+        f"--workload '{INPUTS['jobs'][0]}' --cluster 1x4cpu/64GiB {QUEUES[0]}",
+    ],
+)
+def test_a_command_has_what_its_arm_gets_from_the_others(ab, flags):
+    check_commands(ab, flags)
+
+
+def plan(workload, baseline, *candidates, platform="", plugins=(), **more):
+    inputs = ExperimentInputs(workload=workload, platform=platform, limits=CandidateLimits(in_process=True))
+    sides = ArmChoices(baseline.split()), ArmChoices(candidates, plugins=plugins)
+    return plan_experiment(TrialRequest([inputs], Arm(strategy=""), *sides, **more), print).plans[0]
+
+
+@pytest.mark.parametrize(
+    ("given", "more", "platform", "start", "placers"),
+    [
+        (("shop.yml", "", "rebalance"), {}, "Docker Swarm", "input", "platform platform"),
+        (("shop.yml", "", "rebalance", "binpack"), {}, "Docker Swarm", "input", "platform platform strategy"),
+        (("shop.yml", "rebalance", "spread"), {}, "Docker Swarm", "input", "platform platform"),
+        (("shop.yml", "rebalance", "rebalance"), {}, "Docker Swarm", "input", "platform platform"),
+        (("shop.yml", "rebalance", "binpack"), {}, "Docker Swarm", "events", "platform strategy"),
+        (("shop.yml", "", "binpack"), {}, "since Docker cannot run binpack", "events", " "),
+        (("shop.yml", "binpack", "rebalance"), {}, "since Docker cannot run binpack", "input", " "),
+        (("shop.yml", "rebalance"), {"plugins": ["./roomy.py"]}, "ignore how the arms place tasks", "input", " "),
+        (("shop.yml", "", "binpack"), {"platform": "docker"}, "Docker Swarm", "events", "platform strategy"),
+        (("app.json", "", "binpack"), {}, "Kubernetes", "events", "strategy opt-in"),
+        (("app.json", ""), {"plugins": ["sleep"]}, "Kubernetes", "input", "strategy strategy"),
+        (("app.json", "spread", "rebalance"), {}, "Kubernetes", "input", "opt-in opt-in"),
+        (("app.json", "", "rebalance"), {"platform": "swarmlab"}, "orchestrator", "input", " "),
+    ],
+)
+def test_the_conditions_of_a_request(given, more, platform, start, placers):
+    found = plan(*given, **more, gates=["moves <= 5"])
+    assert found.describe_platform().endswith(platform)
+    assert (found.setting.start, " ".join(arm.placer for arm in found.arms)) == (start, placers)
+    assert [bool(arm.platform_parameters) for arm in found.arms] == [arm.strategy == "kube" for arm in found.arms]
+
+
+@pytest.mark.parametrize(("candidate", "name"), [("binpack", ""), ("rebalance", "MOVE_"), ("optimal", "BATCH_")])
+def test_the_arms_alone_select_the_default_workload(candidate, name):
+    assert plan("", "", candidate, metrics=["moves"]).setting.workload == getattr(default_workloads, f"{name}WORKLOAD")
+
+
+@pytest.mark.parametrize(
+    ("is_old", "strategy", "source", "fallback"),
+    [
+        (False, "rebalance", DOCKER, ""),
+        (False, "./mine.py", DOCKER, "Docker would ignore how the arms place tasks"),
+        (True, "rebalance", DOCKER, "main cannot simulate Docker Swarm"),
+        (True, "rebalance", SWARMLAB, ""),
+    ],
+)
+def test_a_commit_keeps_the_platform_if_it_can(is_old, strategy, source, fallback):
+    version = CodeVersion(ref="main", commit="", folder="", python="venv/bin/python", has_swarmlab=is_old)
+    old = LoadedArm(Arm(strategy=strategy, ref="main"), version, moves_tasks=True)
+    new = LoadedArm(Arm(strategy=strategy), moves_tasks=True)
+    found = resolve(ExperimentInputs(workload="shop.yml"), [old], [new], source)
+    assert (found.fallback, found.setting.start) == (fallback, "empty" if is_old else "input")
+    assert found.arms[0].placer == found.arms[1].placer
+
+
+def test_a_single_run_follows_the_placement_only_of_a_named_platform():
+    given = {"workload": "shop.yml", "cluster": "3x4cpu/8GiB", "strategy": "rebalance"}
+    own, docker = (run_workload(**given, platform=name, skip_estimates=True) for name in ("", "docker"))
+    assert own.log_sha256 != docker.log_sha256
+    assert ["places new tasks itself" in str(one.notes) for one in (own, docker)] == [False, True]
+    for follows, wanted in (False, own), (True, docker):  # As 0.8.0 has stored them.
+        stored = Run(**given, platform="docker", follows_placer=follows, start="input", metrics=("moves",))
+        assert simulate(stored).log_sha256 == wanted.log_sha256
+
+
+@pytest.mark.parametrize(
+    ("flags", "nodes"), [("", 1), ("--start empty", 3), ("--plugin ./roomy.py --debug", 3), ("--strategy kube", 3)]
+)
+def test_plain_spread_stands_for_the_cluster_as_it_is(flags, nodes):
+    done = run_command(f"sim run swarm.json --placement --skip-estimates -o json {flags}".split())
+    assert len(json.loads(done.out)["tasks"]["web"]) == nodes
+
+
+@pytest.mark.parametrize("workload", ["rejoin.yml", "tasks.csv"])
+def test_a_start_needs_a_placement(workload):
+    done = run_command(["sim", "run", workload, "--start", "input"])
+    assert (done.code, "--start has no effect" in done.err) == (2, True)
+
+
+@pytest.mark.parametrize("baseline", ["spread", None])
+def test_compare_points_to_the_scheduler_of_kubernetes(baseline):
+    result = compare("app.json", "2x4cpu/8GiB", baseline=baseline, candidate="binpack", seeds=1, skip_estimates=True)
+    assert ("baseline=None" in str(result.notes)) == bool(baseline)
