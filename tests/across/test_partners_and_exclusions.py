@@ -1,11 +1,13 @@
 """Hard rules as an operator meets them: partners stay together, and global services skip the excluded nodes."""
 
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 from across.simulated_swarm import SimulatedSwarm
 
 from swarmlab import api
+from swarmlab.cli.diagnosis import doctor_checks
 from swarmlab.cli.run.live_view import pending_lines
 from swarmlab.scheduling.facts.service_health import find_problems
 
@@ -126,6 +128,11 @@ def list_problems(swarm):
     return find_problems(service, swarm.view.tasks_of(service.id), swarm.cluster.events.now)
 
 
+def count_findings(swarm):
+    facts = SimpleNamespace(tasks=swarm.view.tasks(), now=swarm.cluster.events.now)
+    return str(doctor_checks._waiting(facts)).count("1 task pending for more than a minute")
+
+
 def list_images(swarm):
     return sorted(task.spec.container.image for task in swarm.tasks("logs"))
 
@@ -141,6 +148,9 @@ def test_nothing_waits_for_an_excluded_node(start, order):
     assert " 2/2 " in swarm.type("service ls")
     assert "1 node is excluded; " in swarm.type("explain logs")
     assert not list_problems(swarm)
+    assert count_findings(swarm) == 0
+    assert "pending 0" in swarm.type("top --once")
+    assert "reserved" not in swarm.run("plan drain w1").out
     assert (swarm.cluster.count_waiting(), pending_lines(swarm.view)) == (0, [])
     assert "2 of 2 tasks running" in swarm.run("service update --wait --timeout 1s --label-add a=b logs").err
     swarm.type("node update --availability active --label-rm reserved w2")
@@ -154,6 +164,10 @@ def test_a_node_is_excluded_even_if_all_nodes_are_full(start):
     assert " 2/2 " in swarm.type("service ls")
     swarm.type("node update --label-rm reserved w2")
     assert " 2/3 " in swarm.type("service ls")
+    assert (swarm.cluster.count_waiting(), len(pending_lines(swarm.view))) == (1, 1)
+    assert count_findings(swarm) == 0
+    swarm.pass_time("2m")
+    assert count_findings(swarm) == 1
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
@@ -281,3 +295,32 @@ def test_a_global_service_does_not_yield_to_other_tasks(start):
     create_global(swarm, "--reserve-cpu 1 --affinity service!=db")
     swarm.type("service create --name big --reserve-cpu 4 app", "node update --label-rm reserved w2")
     assert len(swarm.tasks("logs")) == 3
+
+
+def test_a_node_that_is_accepted_during_an_update_takes_its_turn(start):
+    swarm = start()
+    swarm.model("logs", "large", prepare="2m")
+    swarm.type("service create --name logs --mode global --update-parallelism 0 app")
+    swarm.type("node update --label-add reserved=1 w2", "service update --image large logs")
+    swarm.type("node update --label-rm reserved w2")
+    swarm.pass_time("3m")
+    assert list_images(swarm) == ["large"] * 3
+
+
+def test_a_rollback_with_only_an_excluded_node_left_completes(start):
+    swarm = start()
+    swarm.type("service create --name logs --mode global --update-delay 1h app", "service update --image app:2 logs")
+    [new] = (task for task in swarm.tasks("logs") if task.spec.container.image == "app:2")
+    swarm.type(f"node update --label-add reserved=1 {new.node_id}", "service rollback logs")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.ROLLBACK_COMPLETED
+
+
+def test_a_global_service_yields_to_a_task_that_has_long_been_without_a_node(start):
+    swarm = start()
+    swarm.type("service create --name db app", "service create --name logs --mode global --affinity service!=db app")
+    [node] = swarm.running("db")
+    swarm.type(f"node update --availability drain {node}")
+    swarm.pass_time("1m")
+    swarm.type(f"node update --availability active {node}")
+    assert swarm.running("db") == {node: 1}

@@ -89,3 +89,11 @@ def test_the_time_on_an_excluded_node_is_no_pending_time(run):
     metrics = run("sim run", site)["metrics"]
     assert (metrics["placed"], metrics["unfinished"], metrics["unmet"]) == (3, 0, 0)
     assert metrics["pending_seconds_p99"] < 3
+
+
+def test_a_partner_that_is_removed_after_its_move_excuses_nothing(run):
+    events = [{"at": "2m", "join": {"name": "new", "cpus": 16}}, {"at": "3m", "remove": "db"}]
+    site = a_site("service==db", events, nodes=1, cpus=2, update={"delay": "2m"})
+    site["services"]["fixed"] = {"cpus": 8}
+    site["services"]["db"]["labels"] = {"swarmlab.rebalance.allow": "one-replica"}
+    assert run("sim run --strategy rebalance", site)["metrics"]["hard_violations"] > 17 / 20
