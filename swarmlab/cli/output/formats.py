@@ -2,7 +2,7 @@
 
 Objects keep the field names of the object model. Enum members are in lower case, instants are RFC 3339 with nine
 digits, durations are integer nanoseconds, bytes are base64. Absent fields and empty texts, lists and maps are omitted;
-numbers, booleans and enum members are always present.
+numbers, booleans and enum members are always present. The `internal_fields` of a class are left out.
 
 Tables, names and messages show control characters as escapes; JSON and `-o yaml` keep all text as it is.
 """
@@ -163,6 +163,7 @@ def _fields(kind: type[msgspec.Struct]) -> tuple[tuple[str, str, Callable[[objec
     return tuple(
         (field, wire, _converter(hints[field]))
         for field, wire in zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True)
+        if field not in getattr(kind, "internal_fields", ())
     )
 
 

@@ -60,7 +60,14 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
 
     def to_notes(self) -> Iterator[str]:
         """Yield a sentence for each kind of obstacle."""
+        yield from (*self.describe_limits(), *self.describe_delays(), *self.standstill)
+
+    def describe_limits(self) -> Iterator[str]:
+        """Yield a sentence for a halt, and one for the spent budgets."""
         yield from (f"The rebalancer {clause}" for clause in (self.describe_halt(), self.describe_budgets()) if clause)
+
+    def describe_delays(self) -> Iterator[str]:
+        """Yield a sentence each for moves that were cut off, failed, had to wait or were refused."""
         if self.is_cut_off:
             yield "The run ended before all moves were made; --horizon, or `until` in a scenario, sets a later end"
         if self.failed:
@@ -70,7 +77,6 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
         if self.refused:
             counts = ", ".join(f"{code} {count:,}" for code, count in self.refused.items())
             yield f"Refused moves, by reason: {counts}"
-        yield from self.standstill
 
 
 class ObstacleCounter:

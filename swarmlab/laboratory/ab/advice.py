@@ -37,7 +37,7 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         if arm.name in report.plan.rebalancing_arms and not comparison.cannot_differ:
             runs = list(trial.outcomes(arm.name).values())
             is_untested = lacks_failures(report.plan, runs) and not report.plan.setting.warmup
-            standstill = f"{arm.label} moved no task. {_NO_FAILURE}" if is_untested else _describe_standstill(arm, runs)
+            standstill = _describe_standstill(arm, runs, is_untested=is_untested)
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
         hints = tuple(_suggest_objectives(comparison, arms))
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same, objective_hints=hints))
@@ -76,11 +76,13 @@ def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iter
             yield f"{start}, which spreads replicas first; for an even load alone, use {flag} objective=load."
 
 
-def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
+def _describe_standstill(arm: Arm, runs: Sequence[RunResult], *, is_untested: bool = False) -> str:
     """Return why an arm that can move tasks has moved none, or too few; empty if the runs do not show why."""
     if not runs or any(run.metrics.get("moves") != 0 for run in runs):
         return _describe_best_step(arm, runs)
     first, has_warmup = f"{arm.label} moved no task", runs[0].run.warmup > 0
+    if is_untested:
+        return f"{first}. {_NO_FAILURE}"
     if has_warmup:
         first += " after the warm-up"
     notes = [(run.run.seed, note) for run in runs for note in run.held_back.list_standstill()]

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -96,6 +97,8 @@ class ClusterCommands(api.Value, frozen=True, kw_only=True):
 class Comparison(api.Value, frozen=True, kw_only=True):
     """Comparison of one candidate with one baseline."""
 
+    internal_fields: ClassVar = ("reader_reason", "headline", "aim_statement")
+
     candidate: str
     baseline: str = ""
     #: Its comparisons with further baselines. None of them has a worse verdict.
@@ -108,6 +111,7 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     #: Metrics or gates that decide the verdict.
     reason: str
     #: As in `Ruling`.
+    reader_reason: str = ""
     basis: str = ""
     open_gains: tuple[str, ...] = ()
     #: None if gates decide.
@@ -119,6 +123,9 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     #: Another metric in which the candidate gains much, and the last of those sentences, which suggests it.
     suggested_metric: str = ""
     suggestion: str = ""
+    #: `summary` without the losses, and `aim_summary` without the suggestion.
+    headline: str = ""
+    aim_statement: str = ""
     #: Why no seed can show a difference; empty if one may.
     cannot_differ: str = ""
     #: Sentences with the first placement in which the arms differ, and with the commonest cause of waits; or empty.
@@ -207,6 +214,16 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         effects = {effect.metric: effect for effect in self.effects}
         return [to_gate_figure(result, effects) for result in self.gates]
 
+    def with_verdict(self, verdict: str, reason: str, basis: str = "") -> "Comparison":
+        """Return a copy in which something else than the metrics decides."""
+        return replace(self, verdict=verdict, reason=reason, reader_reason="", basis=basis)
+
+    def with_further_reason(self, clause: str) -> "Comparison":
+        """Return a copy whose reason ends with this clause."""
+        return replace(
+            self, reason=f"{self.reason}; {clause}", reader_reason=f"{self.reader_reason or self.reason}; {clause}"
+        )
+
     def without_intervals(self) -> "Comparison":
         """Return a copy with the means and verdicts alone."""
         gates = tuple(gate.without_interval() for gate in self.gates)
@@ -225,10 +242,7 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         return replace(
             self._with_changes(
                 lambda one: replace(one, verdict=INCONCLUSIVE) if one.verdict and one.difference else one
-            ),
-            verdict=INCONCLUSIVE,
-            reason=reason,
-            basis="",
+            ).with_verdict(INCONCLUSIVE, reason),
             gates=tuple(replace(gate, verdict=INCONCLUSIVE) for gate in self.gates),
         )
 
@@ -354,22 +368,20 @@ def compare_arms(
     effects = [
         replace(one, is_own=one.metric in rules.directions, role=roles.roles.get(one.metric, "")) for one in effects
     ]
-    verdict, reason, judged, basis, open_gains = roles.apply_rule(effects)
-    effects = [replace(one, counts=one in judged or one.metric in gated) for one in effects]
+    ruling = roles.apply_rule(effects)
+    effects = [replace(one, counts=one in ruling.judged or one.metric in gated) for one in effects]
     if gates := check_gates(pairs, rules.gates, seen, planned, error):
-        (verdict, reason), basis = judge_gates(gates), ""
+        ruling = judge_gates(gates)._replace(open_gains=ruling.open_gains)
     undone = judge_undone_work(pairs, effects, has_horizon=has_horizon)
     if not rules.named_metrics and is_only_interrupted(effects):
         undone.pop("unserved_waiting", None)
     if WORSE not in undone.values():
         for metric in rules.named_metrics:
             find_metric(metric, [effect.metric for effect in effects])
-    wanted = WORSE if WORSE in (verdict, *undone.values()) else INCONCLUSIVE
+    wanted = WORSE if WORSE in (ruling.verdict, *undone.values()) else INCONCLUSIVE
     if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
-        verdict, reason = (
-            wanted,
-            f"{'more' if wanted == WORSE else 'perhaps more'} unfinished work: {', '.join(deciding)}",
-        )
+        reason = f"{'more' if wanted == WORSE else 'perhaps more'} unfinished work: {', '.join(deciding)}"
+        ruling = ruling._replace(verdict=wanted, reason=reason, reader_reason="", basis="")
         effects = [
             replace(one, counts=True, verdict=wanted, role="harm") if one.metric in deciding else one for one in effects
         ]
@@ -378,10 +390,11 @@ def compare_arms(
         candidate=name,
         seeds=len(pairs),
         identical=identical,
-        verdict=verdict,
-        reason=reason,
-        basis="" if deciding else basis,
-        open_gains=open_gains,
+        verdict=ruling.verdict,
+        reason=ruling.reason,
+        reader_reason=ruling.reader_reason,
+        basis=ruling.basis,
+        open_gains=ruling.open_gains,
         aim=None if rules.gates else roles.aim,
         effects=tuple(effects),
         gates=tuple(gates),
@@ -392,4 +405,4 @@ def compare_arms(
             for wait in measure_changes(waits, some, seen, planned, error, rules.floor)
         ),
     )._with_changes(lambda effect: effect.without_interval() if effect.rare_seeds else effect)
-    return comparison.without_gains() if deciding and verdict == WORSE else comparison
+    return comparison.without_gains() if deciding and ruling.verdict == WORSE else comparison

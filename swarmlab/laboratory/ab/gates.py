@@ -26,6 +26,7 @@ from swarmlab.laboratory.ab.metric_changes import (
     finite_or_none,
     to_columns,
 )
+from swarmlab.laboratory.ab.verdict_rule import Ruling, rule_inconclusive
 from swarmlab.laboratory.experiment.measures import find_metric, require_comparable
 
 _FORM = re.compile(r"\s*([a-z][a-z0-9_]*)\s*(<=|>=)\s*([+-]?)([0-9]*\.?[0-9]+)\s*(%?)\s*")
@@ -170,10 +171,10 @@ def to_gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> G
     return GateFigure(gate=gate, verdict=result.verdict, effect=effect, of=of, mean=mean, low=low, high=high)
 
 
-def judge_gates(gates: Sequence[GateResult]) -> tuple[str, str]:
+def judge_gates(gates: Sequence[GateResult]) -> Ruling:
     """Return the verdict of the gates and its reason. A candidate that passes all gates counts as the same."""
-    for verdict, word in ((WORSE, "failed"), (INCONCLUSIVE, INCONCLUSIVE)):
-        found = [gate.gate for gate in gates if gate.verdict == word]
-        if found:
-            return verdict, f"{word}: {', '.join(found)}"
-    return SAME, "passed the threshold" if len(gates) == 1 else f"passed all {len(gates)} thresholds"
+    if failed := ", ".join(gate.gate for gate in gates if gate.verdict == "failed"):
+        return Ruling(WORSE, f"failed: {failed}", ())
+    if undecided := ", ".join(gate.gate for gate in gates if gate.verdict == INCONCLUSIVE):
+        return rule_inconclusive(undecided)
+    return Ruling(SAME, "passed the threshold" if len(gates) == 1 else f"passed all {len(gates)} thresholds", ())

@@ -66,6 +66,4 @@ def judge_missing_values(
     is_needed = source == "assumed" or (source == "declared" and is_later_version(*arms))
     if not (lacking and is_needed) or comparison.identical or comparison.verdict == WORSE:
         return comparison
-    return replace(
-        comparison, verdict=INCONCLUSIVE, reason=f"an arm has no value of {', '.join(lacking)}", basis=UNJUDGED
-    )
+    return comparison.with_verdict(INCONCLUSIVE, f"an arm has no value of {', '.join(lacking)}", UNJUDGED)

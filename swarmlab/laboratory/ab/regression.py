@@ -74,4 +74,4 @@ def judge_version(
     comparison = replace(comparison, warnings=(*warnings, *comparison.warnings))
     if not reason or comparison.verdict == WORSE:
         return comparison
-    return replace(comparison.without_gains(), verdict=INCONCLUSIVE, reason=reason, basis=UNJUDGED)
+    return comparison.without_gains().with_verdict(INCONCLUSIVE, reason, UNJUDGED)

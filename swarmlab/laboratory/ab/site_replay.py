@@ -22,8 +22,6 @@ _MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.35, 0.6
 _NOISE = 30.0
 #: It is also far off if it leaves out a greater share of the jobs.
 _MOST_REJECTED = 0.05
-#: The note of the queue `slurm` about rules that no other queue obeys. A queue has no other way to report that.
-LIMITED = "Limits of the site held back some jobs"
 
 
 class ReplayGap(api.Value, frozen=True, kw_only=True):

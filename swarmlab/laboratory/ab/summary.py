@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
 from swarmlab.laboratory.experiment.measures import (
@@ -31,25 +32,51 @@ def verdict_sentence(
 ) -> str:
     """Return a text such as `new is worse than old: move count is 12 instead of 3`.
 
-    Its first sentence has the verdict, its reason and what weakens the comparison. Each large loss has a further one.
+    Its first sentence has the verdict, its reason and what weakens the comparison.
     """
     if not comparison.effects:
         return f"{comparison.candidate} cannot be compared with {baseline}: no seed has results of both."
     more = "windows or a longer trace" if has_windows else "seeds"
     describe = _undone_sentences if comparison.undone else _gate_sentences if comparison.gates else _metric_sentences
     first, *others = describe(comparison, f"{baseline} on this trace" if same_tasks else baseline, more)
-    first += _describe_price(comparison, first) + _describe_caveats(comparison)
-    return " ".join([f"{'. '.join([first, *others])}.", *_loss_sentences(comparison)])
+    first += _describe_price(comparison) + _describe_caveats(comparison)
+    return f"{'. '.join([first, *others])}."
 
 
-def _describe_price(comparison: Comparison, sentence: str) -> str:
+def with_headline(comparison: Comparison, headline: str) -> Comparison:
+    """Return the comparison with its summary: the headline, and a sentence for each large loss."""
+    return replace(comparison, headline=headline, summary=" ".join([headline, *_loss_sentences(comparison)]))
+
+
+def _describe_price(comparison: Comparison) -> str:
     """Return a clause with the moves of both arms, unless they are equal or the sentence has them."""
     moves = next((effect for effect in comparison.effects if effect.metric == "moves"), None)
-    if moves is None or not moves.difference or describe_change(moves) in sentence:
+    if moves is None or not moves.difference or moves in _select_changes(_list_first_changes(comparison)):
         return ""
     new, old = format_amount(moves.candidate), format_amount(moves.baseline)
     noun = "move" if new == "1" else "moves"
     return f", {'at the cost of' if moves.difference > 0 else 'with'} {new} {noun} instead of {old}"
+
+
+def _list_first_changes(comparison: Comparison) -> list[MetricChange]:
+    """Return the metrics whose changes the first sentence is about."""
+    if comparison.undone:
+        return [effect for effect in comparison.effects if effect.metric in comparison.undone][:1]
+    if comparison.gates:
+        effects = [figure.effect for figure in _list_deciding_gates(comparison)]
+        return [] if comparison.verdict == SAME and len(effects) > _METRICS else effects
+    if comparison.basis == OPEN_GAIN:
+        return _list_gains([effect for effect in comparison.effects if effect.metric in comparison.open_gains])
+    if comparison.verdict == INCONCLUSIVE:
+        return _list_gains(comparison.judged)
+    if comparison.verdict == SAME:
+        return []
+    return [effect for effect in comparison.judged if effect.verdict == comparison.verdict]
+
+
+def _list_deciding_gates(comparison: Comparison) -> list[GateFigure]:
+    wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
+    return [figure for figure in comparison.gate_figures if figure.verdict == wanted]
 
 
 def with_aim_summary(comparison: Comparison) -> Comparison:
@@ -70,8 +97,11 @@ def with_aim_summary(comparison: Comparison) -> Comparison:
     if aim.beside:
         first += f", and also {join_texts([_describe_wanted(name) for name in aim.beside])}"
     metric, suggestion = _suggest_metric(comparison)
-    summary = ". ".join([first, *aim.unusable, remedy, suggestion]).rstrip()
-    return replace(comparison, aim_summary=summary, suggested_metric=metric, suggestion=suggestion)
+    statement = ". ".join([first, *aim.unusable, remedy]) + "."
+    summary = f"{statement} {suggestion}".rstrip()
+    return replace(
+        comparison, aim_statement=statement, aim_summary=summary, suggested_metric=metric, suggestion=suggestion
+    )
 
 
 def _describe_wanted(aim: str) -> str:
@@ -109,12 +139,11 @@ def _suggest_metric(comparison: Comparison) -> tuple[str, str]:
 def summary_lines(comparison: Comparison) -> list[str]:
     """Return the summary with a line for the verdict, and one for each large loss, the aim and each explanation."""
     losses = _loss_sentences(comparison)
-    first = comparison.summary.removesuffix(" ".join(losses)).rstrip()
     return list(
         filter(
             None,
             [
-                first,
+                comparison.headline,
                 *comparison.warnings,
                 comparison.possible_loss,
                 *losses,
@@ -131,8 +160,7 @@ def _loss_sentences(comparison: Comparison) -> list[str]:
 
 def describe_objection(comparison: Comparison, baseline: str, advice: str) -> str:
     """Return the sentence of a verdict whose reason is a clause, and not a list of metrics."""
-    first = f"{_describe_verdict(comparison, baseline)}: {comparison.reason}{_describe_caveats(comparison)}.{advice}"
-    return " ".join([first, *_loss_sentences(comparison)])
+    return f"{_describe_verdict(comparison, baseline)}: {comparison.reason}{_describe_caveats(comparison)}.{advice}"
 
 
 def _describe_verdict(comparison: Comparison, baseline: str) -> str:
@@ -150,7 +178,7 @@ def _describe_caveats(comparison: Comparison) -> str:
 
 
 def _undone_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
-    effect = next(effect for effect in comparison.effects if effect.metric in comparison.undone)
+    [effect] = _list_first_changes(comparison)
     verdict, change = _describe_verdict(comparison, baseline), describe_change(effect)
     if comparison.verdict == WORSE:
         return [f"{verdict}, because it leaves more work unfinished: {change}"]
@@ -180,7 +208,7 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
                 f", since only {max(effect.rare_seeds for effect in reasons)} of {comparison.seeds} showed a difference"
             )
         verdict, needed = _describe_verdict(comparison, baseline), f"{more} are needed for {names}"
-        if gain := _describe_gain_so_far(judged):
+        if gain := _describe_gain_so_far(comparison):
             return [f"{verdict}: {gain}", f"More {needed}"]
         return [f"{verdict}: more {needed}"]
     first = f"{_describe_verdict(comparison, baseline)}: {_describe_changes(reasons)}"
@@ -188,12 +216,16 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     return [first, f"But {_describe_changes(gains)}"] if comparison.verdict == WORSE and gains else [first]
 
 
-def _describe_gain_so_far(effects: Sequence[MetricChange]) -> str:
-    """Return the certain gains, or else the relevant ones that may be chance; nothing if there are none."""
-    if certain := _describe_changes([effect for effect in effects if effect.verdict == BETTER]):
-        return certain
-    seen = _describe_changes([effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor])
-    return seen and f"{seen}, which is not statistically significant"
+def _list_gains(effects: Sequence[MetricChange]) -> list[MetricChange]:
+    """Return the certain gains, or else the relevant ones that are not significant."""
+    certain = [effect for effect in effects if effect.verdict == BETTER]
+    return certain or [effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor]
+
+
+def _describe_gain_so_far(comparison: Comparison) -> str:
+    gains = _list_first_changes(comparison)
+    is_open = any(effect.verdict != BETTER for effect in gains)
+    return _describe_changes(gains) + (", which is not statistically significant" if is_open else "")
 
 
 def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -203,8 +235,7 @@ def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> li
     if comparison.basis == TRADE_OFF:
         gains = _describe_changes([effect for effect in effects if effect.verdict == BETTER])
         return [f"{verdict}: {gains}, but {losses}", "Choose with --metric which of them decides"]
-    hopes = [effect for effect in comparison.effects if effect.metric in comparison.open_gains]
-    gain = _describe_gain_so_far(hopes) or f"it may be better in {join_texts(comparison.open_gains)}"
+    gain = _describe_gain_so_far(comparison) or f"it may be better in {join_texts(comparison.open_gains)}"
     return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), f"More {more} are needed"]
 
 
@@ -238,9 +269,7 @@ def describe_possible_loss(comparison: Comparison) -> str:
 
 
 def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
-    name = comparison.candidate
-    wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
-    figures = [figure for figure in comparison.gate_figures if figure.verdict == wanted]
+    name, figures = comparison.candidate, _list_deciding_gates(comparison)
     limits = [figure.gate.text for figure in figures]
     changes = _describe_changes([figure.effect for figure in figures])
     if comparison.verdict == SAME:
@@ -254,11 +283,15 @@ def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[st
 
 
 def _describe_changes(effects: Sequence[MetricChange]) -> str:
-    """Describe one metric of each kind, at most `_METRICS`, custom metrics and the largest changes first."""
+    return join_texts([describe_change(effect) for effect in _select_changes(effects)])
+
+
+def _select_changes(effects: Sequence[MetricChange]) -> list[MetricChange]:
+    """Return one metric of each kind, at most `_METRICS`, custom metrics and the largest changes first."""
     kinds: dict[str, MetricChange] = {}
     for effect in sorted(effects, key=lambda one: (not one.is_own, _order_by_change(one))):
         kinds.setdefault(effect.metric.partition("_")[0], effect)
-    return join_texts([describe_change(effect) for effect in list(kinds.values())[:_METRICS]])
+    return list(kinds.values())[:_METRICS]
 
 
 def _order_by_change(effect: MetricChange) -> float:

@@ -18,7 +18,6 @@ from swarmlab.laboratory.ab.missing_values import describe_stateful, find_statef
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
-    LIMITED,
     ReplayGap,
     RunWaits,
     describe_blind_spot,
@@ -32,6 +31,7 @@ from swarmlab.laboratory.ab.summary import (
     describe_possible_loss,
     verdict_sentence,
     with_aim_summary,
+    with_headline,
 )
 from swarmlab.laboratory.ab.trial_report import (
     MORE_INSTANCES,
@@ -46,6 +46,13 @@ from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, RunResult, is_about_site
+from swarmlab.laboratory.traces.notes import (
+    ABOUT_INPUT,
+    ABOUT_PLACEMENT,
+    Note,
+    NoteCode,
+    to_notes,
+)
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.versions import CodeVersion
@@ -224,7 +231,6 @@ class Trial:
         seeds = {seed for results in self.results.values() for seed in results}
         if self._interrupted:
             seeds.intersection_update(*(self.results[arm] for arm in self._arms if arm not in self._runs.ended))
-        notes = self._notes()
         return TrialReport(
             plan=plan,
             verdict=worst_verdict(comparison.verdict for comparison in comparisons),
@@ -249,9 +255,7 @@ class Trial:
             ),
             seeds=len(seeds),
             interrupted=self._interrupted,
-            notes=(*plan.notes, *notes),
-            plugin_notes=tuple(filter(notes.get, notes)),
-        )
+        ).with_notes([*to_notes(NoteCode.PLAN, plan.notes), *self._list_run_notes()])
 
     def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
         """Return the waits of the groups at each seed; nothing unless all of these runs have them."""
@@ -261,28 +265,26 @@ class Trial:
     def _wait_metrics(self, arm: str, seed: int) -> dict[str, float]:
         return {to_metric_name(group): wait for run in self._mean_waits(arm, [seed]) for group, wait in run.items()}
 
-    def _notes(self) -> dict[str, bool]:
-        """Return {note of an arm's first run: whether it is about a plugin}. Those of other seeds are similar."""
-        found: dict[tuple[int, str], list[str]] = {}
-        of_input, of_placement, of_plugins = set[str](), set[str](), set[str]()
+    def _list_run_notes(self) -> list[Note]:
+        """Return the notes of each arm's first run. Those of other seeds are similar."""
+        merged: dict[tuple[int, str], Note] = {}
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
-                # The first sentence has the halts and budgets of all seeds.
-                caveats = tuple(filter(None, (run.held_back.describe_halt(), run.held_back.describe_budgets())))
-                for note in (note for note in run.notes if not note.endswith(caveats)):
-                    found.setdefault((seed, note), []).append(arm.label)
-                of_input.update(run.reasons.input_notes if run.reasons else ())
-                of_plugins.update(run.reasons.plugin_notes if run.reasons else ())
-                of_placement.update(run.reasons.placement_notes if run.reasons else ())
-        shared = of_input & {note for (_, note), arms in found.items() if len(arms) == len(self._arms)}
-        if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
-            found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
-        # A short report has only the first notes.
-        ordered = sorted(found.items(), key=lambda item: item[0][1] not in of_placement)
-        return {
-            note if note in shared else f"{', '.join(arms)} at seed {seed}: {note}": note in of_plugins
-            for (seed, note), arms in ordered
-        }
+                for note in run.coded_notes:
+                    others = merged.get((seed, note.text), note).arms
+                    merged[seed, note.text] = replace(note, seed=seed, arms=(*others, arm.label))
+        notes = []
+        for note in merged.values():
+            if note.code == NoteCode.MOVE_LIMIT:
+                continue  # The first sentence has the halts and budgets of all seeds.
+            is_shared = len(note.arms) == len(self._arms)
+            if is_shared and note.code in ABOUT_INPUT:
+                notes.append(replace(note, arms=()))
+            elif is_shared and is_about_site(self.plan.arms):  # There are many notes, and the names are long.
+                notes.append(replace(note, arms=("All arms",)))
+            else:
+                notes.append(note)
+        return sorted(notes, key=lambda note: note.code not in ABOUT_PLACEMENT)
 
     def outcomes(self, arm: str) -> dict[int, RunResult]:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
@@ -335,7 +337,7 @@ class Trial:
             doubts.append(f"this says little, since {reasons.missing_load}")
         if replay is not None and replay.objection:
             doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
-            comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")
+            comparison = comparison.with_further_reason(_FAR_OFF)
         comparison = replace(comparison, caveats=(*doubts, *losses), losses=losses)
         comparison = judge_missing_values(comparison, (baseline, candidate), runs, self._stateful)
         if is_version and runs:
@@ -344,12 +346,12 @@ class Trial:
         if overruled := self._overrule(baseline.name, candidate.name, comparison):
             comparison = overruled
         elif comparison.basis == UNJUDGED:
-            comparison = replace(comparison, summary=describe_objection(comparison, baseline.label, ""))
+            comparison = with_headline(comparison, describe_objection(comparison, baseline.label, ""))
         else:
             summary = verdict_sentence(
                 comparison, baseline.label, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
             )
-            comparison = replace(comparison, summary=summary)
+            comparison = with_headline(comparison, summary)
         return replace(
             with_aim_summary(comparison),
             candidate=candidate.name,  # Only the sentences have its title.
@@ -369,7 +371,8 @@ class Trial:
             yield f"{self.plan.missing}, so the baseline ran the working copy, and any verdict passes"
         yield from describe_obstacles(candidate.label, [new for _, new in runs])
         yield from describe_obstacles(baseline.label, [old for old, _ in runs])
-        if len(models) == 1 and any(note.endswith(LIMITED) for run in chain(*runs) for note in run.notes):
+        codes = {note.code for run in chain(*runs) for note in run.coded_notes}
+        if len(models) == 1 and NoteCode.SITE_LIMITS in codes:
             yield f"the site's limits held back jobs only under {models[0]}"
         yield from describe_setting(runs)
 
@@ -383,7 +386,7 @@ class Trial:
         ]
         if any(failure.never_ends for failure in failures):
             reason = "it leaves work unfinished, and preempts jobs forever"
-            comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason, basis="")
+            comparison = comparison.without_gains().with_verdict(WORSE, reason)
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None
         elif not comparison.identical and (chance := self._chance(baseline, candidate)):
@@ -394,10 +397,10 @@ class Trial:
             advice = f" {MORE_INSTANCES}"
         elif failures and comparison.verdict != WORSE:
             reason = f"it failed at {len(failures)} of {len(failures) + comparison.seeds} seeds"
-            comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason, basis="")
+            comparison = comparison.with_verdict(INCONCLUSIVE, reason)
         else:
             return None
-        return replace(comparison, summary=describe_objection(comparison, self._arms[baseline].label, advice))
+        return with_headline(comparison, describe_objection(comparison, self._arms[baseline].label, advice))
 
     def _analysed_pairs(self, seeds: Collection[int]) -> list[int]:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""

@@ -1,6 +1,7 @@
 """The plan of an A/B test, and its report."""
 
 from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -12,6 +13,11 @@ from swarmlab.laboratory.ab.site_replay import (
 )
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult
+from swarmlab.laboratory.traces.notes import (
+    ABOUT_PLUGINS,
+    Note,
+    select_texts,
+)
 
 MORE_INSTANCES = "Give one file for each seed, as in app-{seed}.csv, or cut a long trace with --windows N."
 
@@ -115,6 +121,8 @@ class SeedMetrics(api.Value, frozen=True, kw_only=True):
 class TrialReport(api.Value, frozen=True, kw_only=True):
     """Result of a comparison."""
 
+    internal_fields: ClassVar = ("coded_notes",)
+
     plan: TrialPlan
     #: The worst of all candidates' verdicts.
     verdict: str
@@ -130,6 +138,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     #: Whether the user stopped it.
     interrupted: bool = False
     #: Notes of the runs, such as tasks that fit on no machine.
+    coded_notes: tuple[Note, ...] = ()
     notes: tuple[str, ...] = ()
     #: Those of them that point to a bug in a plugin.
     plugin_notes: tuple[str, ...] = ()
@@ -143,6 +152,11 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     def all_comparisons(self) -> list[Comparison]:
         """One for each candidate and baseline."""
         return [one for comparison in self.comparisons for one in comparison.by_baseline]
+
+    def with_notes(self, notes: Sequence[Note]) -> "TrialReport":
+        """Return a copy with these notes, also in the fields that have only their texts."""
+        texts, of_plugins = tuple(map(str, notes)), select_texts(notes, ABOUT_PLUGINS)
+        return replace(self, coded_notes=tuple(notes), notes=texts, plugin_notes=of_plugins)
 
     def for_readers(self) -> "TrialReport":
         """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""

@@ -38,6 +38,13 @@ class Ruling(NamedTuple):
     basis: str = ""
     #: With `OPEN_GAIN`: the metrics that may be better.
     open_gains: tuple[str, ...] = ()
+    #: The reason for readers, if the released wording of `reason` is another.
+    reader_reason: str = ""
+
+
+def rule_inconclusive(subject: str, judged: Sequence[MetricChange] = ()) -> Ruling:
+    """Return the ruling that more seeds are needed for these metrics or thresholds."""
+    return Ruling(INCONCLUSIVE, f"{INCONCLUSIVE}: {subject}", judged, reader_reason=f"not enough evidence on {subject}")
 
 
 def list_harms(*, has_jobs: bool) -> list[AimLevels]:
@@ -108,7 +115,10 @@ def _weigh_price(ruling: Ruling, prices: Sequence[MetricChange], side_effects: S
         if _with_verdict([*side_effects, *prices], BETTER):
             return ruling
         if hopes := [effect for effect in (*ruling.judged, *side_effects) if effect.may_be_better]:
-            return _await_gains(hopes, f"price: {_list(paid)}", ruling.judged)
+            for_readers = _await_gains(hopes, f"more disruption: {_list(paid)}", ruling.judged)
+            return _await_gains(hopes, f"price: {_list(paid)}", ruling.judged)._replace(
+                reader_reason=for_readers.reason
+            )
     ruling = _combine([*ruling.judged, *prices])
     return ruling._replace(basis=BY_PRICE) if ruling.verdict in (BETTER, WORSE) else ruling
 
@@ -128,12 +138,12 @@ def _combine(effects: Sequence[MetricChange]) -> Ruling:
         return Ruling(WORSE, "; ".join(parts), effects)
     # Harm that no seed shows is no more doubtful than harm that is equal at every seed.
     if doubts := [one for one in effects if one.may_be_worse and (one.worse_seeds or one.role != "harm")]:
-        return Ruling(INCONCLUSIVE, "; ".join([f"inconclusive: {_list(doubts)}", *parts]), effects)
+        return rule_inconclusive("; ".join([_list(doubts), *parts]), effects)
     if gains:
         return Ruling(BETTER, parts[0], effects)
     maybe = _with_verdict(effects, INCONCLUSIVE)
     if any(effect.rare_seeds for effect in maybe):  # A few gains rule out no loss.
-        return Ruling(INCONCLUSIVE, f"inconclusive: {_list(maybe)}", effects)
+        return rule_inconclusive(_list(maybe), effects)
     return Ruling(SAME, f"not worse; may be better: {_list(maybe)}" if maybe else "no relevant difference", effects)
 
 

@@ -15,6 +15,11 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+    to_notes,
+)
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
@@ -169,14 +174,15 @@ class CustomMetrics:
         count = sum(at >= warmup for at in sampled)
         if len(later) < count:
             text = f"The custom metric {name} has a value in only {len(later)} of {count} samples"
-            result = replace(result, notes=(*result.notes, text))
+            result = result.with_notes(after=[Note(NoteCode.METRIC, text)])
         return result
 
     def _with_notes(self, result: RunResult) -> RunResult:
         """Return the result with notes about plugins that have measured nothing, and about copies that have failed."""
         measuring = set(self._own.measure_names.plugins.values())
+        text = "has measured nothing; the workload may lack the labels that it reads"
         silent = [
-            f"{hook.plugin} has measured nothing; the workload may lack the labels that it reads"
+            Note(NoteCode.IDLE_HOOK, f"{hook.plugin} {text}", hook.plugin, "swarmlab_measure")
             for hook in self._own.hooks.measures
             if hook.plugin not in measuring and result.done == 1
         ]
@@ -184,9 +190,7 @@ class CustomMetrics:
         for host in self._copies:
             errors += host.failed_observers.values()
         failed = [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
-        if reasons := result.reasons:
-            result = replace(result, reasons=replace(reasons, plugin_notes=(*silent, *reasons.plugin_notes)))
-        return replace(result, notes=(*silent, *result.notes, *failed))
+        return result.with_notes(before=silent, after=to_notes(NoteCode.METRIC, failed))
 
     def _differs(self, name: str, copy: HookCalls | None) -> bool:
         """Return whether the run's own plugins give another direction or value than the copy, beyond rounding."""

@@ -6,8 +6,6 @@ from statistics import fmean
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 
-MEAN_WAIT_NOTE = "The mean wait is"
-
 
 def measured_jobs(result: RunResult) -> Sequence[JobResult]:
     """Return the jobs that have arrived after the warm-up."""
@@ -35,4 +33,4 @@ def recorded_wait_notes(result: RunResult) -> list[str]:
         return []
     simulated, recorded = fmean(waits), fmean(recorded_waits(result))
     part = f", over the {len(waits):,} of {len(jobs):,} jobs that have both" if len(waits) < len(jobs) else ""
-    return [f"{MEAN_WAIT_NOTE} {simulated:,.0f} s in this run, and {recorded:,.0f} s as recorded in the log{part}"]
+    return [f"The mean wait is {simulated:,.0f} s in this run, and {recorded:,.0f} s as recorded in the log{part}"]

@@ -32,6 +32,9 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.experiment.measures import better_direction
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.notes import (
+    Note,
+)
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.laboratory.traces.text_files import expand_glob, is_glob
 from swarmlab.plugin import JobPeriod, JobResult
@@ -72,6 +75,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     log_sha256: str
     done: float = 1.0
     notes: tuple[str, ...] = ()
+    coded_notes: tuple[Note, ...] = ()
     held_back: MoveObstacles = MoveObstacles()
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None

@@ -23,6 +23,10 @@ from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
 from swarmlab.laboratory.experiment.repacking import PackingEstimate
 from swarmlab.laboratory.experiment.runs import ArmAims, NodeOverload, Run, RunNode, RunResult
 from swarmlab.laboratory.experiment.violation_meter import ViolationMeter
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+    to_notes,
+)
 from swarmlab.plugin import NOT_SEARCHED, Host, NodePeriod
 from swarmlab.plugin.hosting.queues.job_placer import Units
 from swarmlab.plugin.hosting.validation import read_aim
@@ -356,13 +360,13 @@ class RunMetrics:
                 errors[name] = f"{name} is empty: its estimate overfills the cluster, and failed there: {error}"
         metrics["run_seconds"] = time.perf_counter() - self._begun
         result = replace(result, has_slow_estimates=metrics["run_seconds"] - before > max(before, SLOW_ESTIMATES))
-        return replace(result, metrics=metrics, notes=(*result.notes, *errors.values()), failed_estimates=(*errors,))
+        result = replace(result, metrics=metrics, failed_estimates=(*errors,))
+        return result.with_notes(after=to_notes(NoteCode.METRIC, errors.values()))
 
     def result(
         self,
         log_sha256: str,
         more: Mapping[str, float],
-        notes: Sequence[str] = (),
         done: float = 1.0,
     ) -> RunResult:
         """Return the result after the end of the run. `more` has metrics from elsewhere."""
@@ -382,7 +386,7 @@ class RunMetrics:
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
         self._fullest = self._load.fullest, events.now
-        notes = list(notes)
+        notes = []
         if mean := metrics.get(VIOLATIONS):
             notes.append(self._violations.describe(mean))
         if run.regret:
@@ -407,9 +411,8 @@ class RunMetrics:
             nodes=tuple(RunNode(*node) for node in sorted(self._names.items())),
             samples=tuple(self.arm_recorder.finish().items()) if self.arm_recorder else (),
             reasons=self._reason_recorder.finish() if self._reason_recorder else None,
-            notes=tuple(notes),
             done=done,
-        )
+        ).with_notes(after=to_notes(NoteCode.METRIC, notes))
 
 
 def _read_aims(host: Host) -> ArmAims:

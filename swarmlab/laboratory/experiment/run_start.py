@@ -19,8 +19,6 @@ from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live,
 
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.
 SETTLING = api.HOUR
-#: Beginnings of the notes with the present and the predicted placement.
-AT_THE_START, AT_THE_END = "The start is the placement", "Tasks on each node at the end"
 #: Most nodes that a note lists.
 _LISTED = 12
 #: A run says little if this share of the reserved CPU or memory has no node.
@@ -82,7 +80,7 @@ def describe_start(trace: Trace, started: Mapping[int, StartedTask]) -> str:
     listed = ", ".join(f"{name} {count:,}" for name, count in list(counts.items())[:_LISTED])
     if len(counts) > _LISTED:
         listed += ", ..."
-    text = f"{AT_THE_START} in {trace.start.source} ({listed})"
+    text = f"The start is the placement in {trace.start.source} ({listed})"
     if rest := len(trace) - len(started):
         text += f", to which {rest:,} of {len(trace):,} tasks are added"
     return f"{text}; {REDEPLOY} begins with empty nodes"
@@ -99,7 +97,7 @@ def describe_end(trace: Trace, started: Mapping[int, StartedTask], view: Snapsho
     before, now = _count_started(trace, started), Counter(names.get(task.node_id) for task in _list_present(view))
     changed = set(sorted(before, key=lambda name: -abs(now[name] - before[name]))[:_LISTED])
     listed = ", ".join(f"{name} {now[name]:,}" for name in before if name in changed)
-    text = f"{AT_THE_END}: {listed}"
+    text = f"Tasks on each node at the end: {listed}"
     if len(before) > _LISTED:
         text += f"; {len(before) - _LISTED:,} other nodes change less or as much, and `sim place` lists all"
     if is_moving:

@@ -10,6 +10,13 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.laboratory.traces.notes import (
+    ABOUT_INPUT,
+    ABOUT_PLACEMENT,
+    ABOUT_PLUGINS,
+    Note,
+    select_texts,
+)
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
@@ -286,6 +293,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     reasons: RunReasons | None = None
     #: Notes on the validity of the metrics, such as tasks that fit on no machine.
     notes: tuple[str, ...] = ()
+    #: The same with their codes; empty in results of earlier versions.
+    coded_notes: tuple[Note, ...] = ()
     #: Notes about input that is lost or cannot be true. With any, the run is no basis for a verdict.
     doubts: tuple[str, ...] = ()
     #: The guards and budgets that blocked moves. The notes name them, too.
@@ -318,6 +327,18 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     failed_estimates: tuple[str, ...] = ()
     #: Whether the estimates took most of a long run. That depends on the machine, so it is no note.
     has_slow_estimates: bool = False
+
+    def with_notes(self, *, before: Iterable[Note] = (), after: Iterable[Note] = ()) -> "RunResult":
+        """Return a copy with further notes, also in the fields that have only their texts."""
+        notes, reasons = (*before, *self.coded_notes, *after), self.reasons
+        if reasons is not None:
+            reasons = replace(
+                reasons,
+                input_notes=select_texts(notes, ABOUT_INPUT),
+                placement_notes=select_texts(notes, ABOUT_PLACEMENT),
+                plugin_notes=select_texts(notes, ABOUT_PLUGINS),
+            )
+        return replace(self, coded_notes=notes, notes=tuple(map(str, notes)), reasons=reasons)
 
 
 def advise_on_estimates(results: Sequence[RunResult], remedy: str = "--skip-estimates") -> str:

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.edges.directories import find_cache
 from swarmlab.framework.process.function_process import FunctionProcess
+from swarmlab.laboratory.experiment.run_notes import with_coded_notes
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.loading import GROUP, is_file, split_member
 from swarmlab.plugin.hosting.processes.checkout import Checkout
@@ -243,7 +244,7 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
     ):
         if is_ignored:
             return FailedRun(error=f"the other version of swarmlab ignores {what}, wanted: a later one", hopeless=True)
-    return result
+    return with_coded_notes(result)
 
 
 def _call(process: FunctionProcess, run: Run) -> Any:

@@ -53,7 +53,7 @@ def aim_lines(reports: Sequence[TrialReport], workloads: Sequence[str] = ("",)) 
     suggestions: dict[str, tuple[str, _Subject]] = {}
     for subject, one in comparisons.items():
         if one.aim_summary:
-            subjects.setdefault(one.aim_summary.removesuffix(one.suggestion).rstrip(), []).append(subject)
+            subjects.setdefault(one.aim_statement, []).append(subject)
             if one.suggestion:  # One example is enough for each metric.
                 suggestions.setdefault(one.suggested_metric, (one.suggestion, subject))
     for sentence, subject in suggestions.values():

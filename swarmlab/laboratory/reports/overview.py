@@ -17,7 +17,6 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
-from swarmlab.laboratory.experiment.run_start import AT_THE_END, AT_THE_START
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
@@ -28,6 +27,9 @@ from swarmlab.laboratory.reports.report_text import (
     largest_groups,
     list_failures,
     reader_notes,
+)
+from swarmlab.laboratory.traces.notes import (
+    ABOUT_PLUGINS,
 )
 
 T = TypeVar("T")
@@ -319,26 +321,25 @@ def list_notes(report: TrialReport) -> list[str]:
                 names.setdefault(text, []).append(one.candidate)
         return [text if len(own) == len(comparisons) else f"{join_texts(own)}: {text}" for text, own in names.items()]
 
+    bugs = [note.to_sentence() for note in report.coded_notes if note.code in ABOUT_PLUGINS]
     notes = [
         *(f"Failed: {line}" for line in list_failures(report)[:1]),
         *(["The A/B test was interrupted: these are partial results."] if report.interrupted else []),
-        *(f"{note}." for note in report.plugin_notes[:1]),
+        *bugs[:1],
         *of_each(lambda one: one.warnings),
         *of_each(lambda one: [one.possible_loss]),
         *(hint for one in comparisons for hint in one.objective_hints),
-        *(f"{note}." for note in report.plugin_notes[1:]),
+        *bugs[1:],
         *([report.replay.describe()] if report.replay else []),
         *of_each(
             lambda one: [f"Caveat: {'; '.join(own)}."] if (own := one.losses if is_single else one.caveats) else []
         ),
         *filter(None, (one.standstill for one in comparisons)),
-        *sorted(
-            reader_notes(report, is_short=True), key=lambda note: AT_THE_START not in note and AT_THE_END not in note
-        ),
+        *reader_notes(report, is_short=True),
         *of_each(_explain_verdict),
         *of_each(_explain_unplaced),
     ]
-    return list(dict.fromkeys(note.replace("?.", "?") for note in notes))
+    return list(dict.fromkeys(notes))
 
 
 def _explain_verdict(comparison: Comparison) -> Iterator[str]:
@@ -349,8 +350,7 @@ def _explain_verdict(comparison: Comparison) -> Iterator[str]:
         yield comparison.wait_cause
     aim = comparison.aim
     if aim is not None and (aim.unusable or (aim.source == "assumed" and not comparison.warnings)):
-        is_content = comparison.verdict == BETTER
-        yield comparison.aim_summary.removesuffix(comparison.suggestion if is_content else "").rstrip()
+        yield comparison.aim_statement if comparison.verdict == BETTER else comparison.aim_summary
 
 
 def _explain_unplaced(comparison: Comparison) -> Iterator[str]:

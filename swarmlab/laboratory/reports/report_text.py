@@ -3,6 +3,8 @@
 from collections.abc import Callable, Collection, Iterator
 from itertools import groupby, islice
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.formats.notation.terminal import printable
@@ -10,20 +12,19 @@ from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUS
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.site_replay import LIMITED
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
-from swarmlab.laboratory.experiment.recorded_waits import MEAN_WAIT_NOTE
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteRank,
+)
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.laboratory.traces.trace import LATE_ARRIVALS, NOT_MODELLED, OVERRUNS, SHIFTED_TIMES
 
 #: Maximum number of notes in a report.
 NOTES = 10
 #: The same in a question about a site, where they name what the replay assumes or leaves out.
 _SITE_NOTES = 40
-#: Notes that nearly each replay of a site has, or that its tables repeat.
-_ROUTINE = (SHIFTED_TIMES, LATE_ARRIVALS, OVERRUNS, MEAN_WAIT_NOTE, LIMITED)
 #: Most accounts, and most users, in a short table.
 MOST_GROUPS = 20
 #: From this relative change on, the two values say more than a percentage.
@@ -208,17 +209,19 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
         found.append("The A/B test was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
     notes = _list_run_notes(report, explained)
-    shown = notes[: _SITE_NOTES if is_about_site(plan.arms) else NOTES]
     if is_short:
-        notes = [note for note in notes if not any(words in note for words in _ROUTINE)]
-        shown = sorted(notes, key=lambda note: NOT_MODELLED not in note)
-    found += [f"{note}." for note in shown]
+        ranked = sorted(notes, key=lambda note: note.rank)
+        first = [note.to_sentence() for note in ranked if note.rank == NoteRank.PLACEMENT]
+        last = [note.to_sentence() for note in ranked if NoteRank.PLACEMENT < note.rank < NoteRank.ROUTINE]
+        return [*first, *found, *last]
+    shown = notes[: _SITE_NOTES if is_about_site(plan.arms) else NOTES]
+    found += [note.to_sentence() for note in shown]
     if hidden := len(notes) - len(shown):
         found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} not shown.")
     return found
 
 
-def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str]:
+def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[Note]:
     """Return the notes of the runs with the flags of `ab`, but without those about the standstill of these arms."""
     notes, baselines = [], {arm.name for arm in report.plan.baselines}
     #: {note of the rebalancer: the arms that have it}
@@ -226,13 +229,13 @@ def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[str
     for run in report.runs:
         for each in run.held_back.list_standstill():
             standstills.setdefault(each, set()).add(run.arm)
-    for note in report.notes:
-        standstill = next((each for each in standstills if note.endswith(str(each))), None)
+    for note in report.coded_notes:
+        standstill = note.standstill
         if standstill is None:
             notes.append(note)
         elif not (arms := standstills[standstill]) <= set(explained):
             flag = "--candidate-set" if not arms & baselines else "--set" if arms - baselines else "--baseline-set"
-            notes.append(note.removesuffix(str(standstill)) + standstill.format(flag))
+            notes.append(replace(note, text=standstill.format(flag)))
     return notes
 
 

@@ -27,8 +27,11 @@ from swarmlab.laboratory.traces.dependencies import (
     parse_dependencies,
 )
 from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.trace import ENDLESS, ONLY_FOR_QUEUES, ONLY_FOR_SITES, TraceJob
+from swarmlab.laboratory.traces.trace import ENDLESS, TraceJob
 
 
 def _to_text(cell: str) -> str:
@@ -108,10 +111,13 @@ class DetailColumns:
             # A job that is cancelled at once still has its chance to start.
             durations = {name: max(column[row], 1) for name, column in self._durations.items() if column[row] >= 0}
             jobs[number] = replace(jobs[number], details=known.setdefault(details, details), **durations)
-        for fields, remark in ((_FOR_QUEUES, ONLY_FOR_QUEUES), (_FOR_SITES, ONLY_FOR_SITES)):
+        for fields, where, code in (
+            (_FOR_QUEUES, "by a queue such as slurm", NoteCode.WITHOUT_SITE_QUEUE),
+            (_FOR_SITES, "on the nodes of a slurm.conf", NoteCode.WITHOUT_SITE_NODES),
+        ):
             values = {name: {getattr(one, name) for one in known} - {"", 0} for name in fields}
             if names := [table.headers.get(name, name) for name, least in fields.items() if len(values[name]) >= least]:
-                table.remark(f"{', '.join(names)} {'are' if names[1:] else 'is'} {remark}")
+                table.remark(f"{', '.join(names)} {'are' if names[1:] else 'is'} not used, except {where}", code)
         if any(one.throttle and not one.array for one in known):
             table.remark(f"{table.headers.get('throttle', 'throttle')} is not used for jobs without an array")
         arrays: dict[tuple[str, int], list[int]] = {}

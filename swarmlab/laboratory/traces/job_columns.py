@@ -17,8 +17,11 @@ from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS, find_size_obje
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.log_beginning import mark_earlier_jobs
 from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, OVERRUNS, TraceJob, factorize
+from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
 
 JOB_COLUMNS = ("job", "user", "queue", "priority", "requested")
 #: Beginning of the note about jobs with several runs.
@@ -248,13 +251,13 @@ def cut_at_requests(
     limit = np.array([*(one.requested for one in jobs), 0], np.int64)[job]
     longer = (limit > 0) & (lifetime > limit)
     running = (lifetime == ENDLESS) & (job != NO_JOB) & ("end" in table)
-    for rows, what in (
-        (longer, OVERRUNS),
-        (running & (limit > 0), "jobs that still ran, and now end at their requested time"),
-        (running & (limit == 0), "jobs that still ran and have no requested time, so they never end"),
+    for rows, what, code in (
+        (longer, "jobs that ran longer than they requested, and now end then", NoteCode.USUAL_INPUT),
+        (running & (limit > 0), "jobs that still ran, and now end at their requested time", NoteCode.INPUT),
+        (running & (limit == 0), "jobs that still ran and have no requested time, so they never end", NoteCode.INPUT),
     ):
         if rows.any():
-            table.remark(f"{what}: {len(np.unique(job[rows])):,}")
+            table.remark(f"{what}: {len(np.unique(job[rows])):,}", code)
     return np.where(longer | (running & (limit > 0)), limit, lifetime)
 
 

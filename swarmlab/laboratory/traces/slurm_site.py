@@ -23,9 +23,13 @@ from swarmlab.laboratory.traces.formats.slurm_conf_text import expand_hosts
 from swarmlab.laboratory.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+    to_notes,
+)
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
-    ONLY_FOR_SITES,
     TaskKind,
     Trace,
     TraceJob,
@@ -37,9 +41,6 @@ from swarmlab.laboratory.traces.trace import (
 )
 
 #: Remarks of the readers of logs that do not hold on a site.
-_OUTDATED = re.compile(
-    f"all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node|{ONLY_FOR_SITES}"
-)
 _ANY_MEMORY = 1 << 60
 _ASSUMED = "Settings that the site does not state, and that are assumed"
 
@@ -57,7 +58,7 @@ class NodeRequest(NamedTuple):
     least_memory: int = 0
 
 
-def bind_to_site(trace: Trace, notes: Sequence[str]) -> tuple[Trace, list[str]]:
+def bind_to_site(trace: Trace, notes: Sequence[Note]) -> tuple[Trace, list[Note]]:
     """Return the trace with a constraint for each job and labels for these on its machines, and the updated notes."""
     machines, binding = trace.machines, SiteBinding(trace.machines)
     to_offer = cache(binding.to_offer)
@@ -70,9 +71,11 @@ def bind_to_site(trace: Trace, notes: Sequence[str]) -> tuple[Trace, list[str]]:
         for kind, request in pairs
     )
     bound = [replace(machine, labels=labels) for machine, labels in zip(machines, binding.labels, strict=True)]
-    notes = [note for note in notes if not _OUTDATED.search(note)] + binding.list_notes()
+    notes = [note for note in notes if note.code != NoteCode.WITHOUT_SITE_NODES]
+    notes += to_notes(NoteCode.INPUT, binding.list_notes())
     if any(one.resources.generic for one in machines) and not any(kind.resources.generic for kind in kinds):
-        notes.append("The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu")
+        text = "The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu"
+        notes.append(Note(NoteCode.INPUT, text))
     trace = replace(trace, kinds=tuple(kinds), kind=kind_of_task)
     if binding.needs_shares:
         is_exclusive = [request != NO_JOB and requests[request].is_exclusive for _, request in pairs]

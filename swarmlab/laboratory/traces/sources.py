@@ -8,7 +8,7 @@ needs spaces around it. A file of usage adds no tasks to the other sources, but 
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -23,6 +23,7 @@ from swarmlab.laboratory.traces.machines import parse_machines
 from swarmlab.laboratory.traces.start_nodes import join_starts
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
+    NOTE_CODES,
     STACK_SERVICES,
     MachineEvent,
     Trace,
@@ -35,6 +36,7 @@ from swarmlab.laboratory.traces.trace import (
     report_notes,
     with_columns,
     with_note,
+    with_note_codes,
 )
 from swarmlab.laboratory.traces.usage_curves import join_curves
 from swarmlab.laboratory.traces.valid_services import with_valid_services
@@ -150,6 +152,8 @@ class ClusterSource(NamedTuple):
     notes: list[str]
     #: Those of the notes that fail a comparison.
     doubts: Sequence[str] = ()
+    #: As `NOTE_CODES`.
+    codes: Mapping[str, str] = {}
 
 
 def open_cluster(text: str, seed: int = 0) -> ClusterSource:
@@ -182,20 +186,23 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
     if stopped:
         names = join_names(trace.machines[place].name for place in sorted(stopped))
         notes.append(f"{text}: machines that are down or drained are left out: {names}")
-    return ClusterSource(found, _events_on(found, trace), notes, trace.about.get("doubts", ()))
+    return ClusterSource(
+        found, _events_on(found, trace), notes, trace.about.get("doubts", ()), trace.about.get(NOTE_CODES, {})
+    )
 
 
 def open_machines(text: str) -> tuple[tuple[TraceMachine, ...], list[str]]:
     """Return the machines and the notes of `open_cluster`."""
-    machines, _, notes, _ = open_cluster(text)
-    return machines, notes
+    source = open_cluster(text)
+    return source.machines, source.notes
 
 
 def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
     """Return the workload on the machines of `--cluster`, if any, with the events of both; and notes about that."""
     if not text:
         return _with_daemon_nodes(trace), []
-    machines, events, notes, doubts = open_cluster(text, seed)
+    machines, events, notes, doubts, codes = open_cluster(text, seed)
+    trace = with_note_codes(trace, codes)
     own = _events_on(machines, trace)
     if lost := len(trace.events) - len(own):
         notes.append(f"Events of machines left out, since the cluster has other machines: {lost:,}")

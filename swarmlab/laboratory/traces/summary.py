@@ -8,7 +8,7 @@ from msgspec import field
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.trace import ENDLESS, Trace, amounts
+from swarmlab.laboratory.traces.trace import ENDLESS, NOTE_CODES, Trace, amounts
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, diff_by_group, sum_by_group, to_changes
 
 #: Number of task kinds in a summary.
@@ -102,7 +102,11 @@ def summarize(trace: Trace) -> Summary:
     fits = [bool(np.all(largest >= [kind.get(name, 0.0) for name in names], axis=1).any()) for kind in demands if sizes]
     return Summary(
         name=trace.name,
-        about={key: value for key, value in trace.about.items() if key != "notes" and not key.startswith("left_out")},
+        about={
+            key: value
+            for key, value in trace.about.items()
+            if key not in ("notes", NOTE_CODES) and not key.startswith("left_out")
+        },
         span_seconds=trace.span / 10**9,
         tasks=len(trace),
         batches=int(trace.batch[-1]) + 1 if len(trace) else 0,

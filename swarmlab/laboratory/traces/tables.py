@@ -20,6 +20,9 @@ from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, CellError, parse_seconds
 from swarmlab.laboratory.traces.column_names import NO_SETTINGS, TableSettings, squeeze
 from swarmlab.laboratory.traces.csv_cells import unescape_cell
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.text_files import open_lines, read_text
 from swarmlab.laboratory.traces.trace import MOST_LOST, SkippedRows
 
@@ -89,7 +92,7 @@ class TextTable:
         self._comma = comma
         self.good = np.ones(len(lines), dtype=np.bool_)
         self._why: dict[int, str] = {}
-        self._remarks: list[str] = []
+        self._remarks: dict[str, NoteCode] = {}
 
     def __len__(self) -> int:
         return len(self._lines)
@@ -262,9 +265,9 @@ class TextTable:
             self.good[found] = False
             self.remark(f"rows left out: {len(found):,}, {why}; the first in line {self._lines[found[0]]}")
 
-    def remark(self, text: str) -> None:
+    def remark(self, text: str, code: NoteCode = NoteCode.INPUT) -> None:
         """Add a remark about the file, which `report` adds to the notes."""
-        self._remarks.append(text)
+        self._remarks[text] = code
 
     def skip_row(self, row: int, why: str) -> None:
         """Skip a row. Only its first reason is stored."""
@@ -291,8 +294,8 @@ class TextTable:
         left_out = self.left_out
         for row in sorted(self._why):
             left_out.add(self.path, self._lines[row], self._why[row])
-        for remark in self._remarks:
-            left_out.note(f"{self.path}: {remark}")
+        for remark, code in self._remarks.items():
+            left_out.note(f"{self.path}: {remark}", code)
         if not self.good.any() and (left_out.rows or not may_be_empty):
             if self._remarks and not left_out.rows:
                 raise api.InvalidSpec(f"{self.path}: no row is left; {'; '.join(self._remarks)}")

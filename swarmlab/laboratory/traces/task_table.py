@@ -37,10 +37,12 @@ from swarmlab.laboratory.traces.log_times import (
     leave_out_unstarted,
     read_log_times,
 )
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
-    LATE_ARRIVALS,
     NO_JOB,
     MachineEvent,
     TaskKind,
@@ -110,7 +112,8 @@ def read_tasks(
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
-        table.remark(f"{LATE_ARRIVALS}: {held:,}")
+        what = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
+        table.remark(f"{what}: {held:,}", NoteCode.USUAL_INPUT)
     note_unused_columns(table)
     table.report()
     if table.unused_columns and not has_sizes:

@@ -15,6 +15,10 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.api.quantities import format_duration
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+)
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UsageCurves
 
 #: Labels of a service whose only replica may move.
@@ -313,15 +317,8 @@ STACK_SERVICES = "stack_services"
 STACK_WORDS = ("docker", "compose", "stack", "swarm")
 #: Largest share of a user's table that may be lost without a doubt.
 MOST_LOST = 0.1
-#: End of the note about columns that the simulation itself does not act on.
-ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
-ONLY_FOR_SITES = "not used, except on the nodes of a slurm.conf"
-#: Part of the notes that a short report shows first.
-NOT_MODELLED = "not modeled"
-#: Notes that most logs get. A short report leaves them out.
-SHIFTED_TIMES = "times count from the first one"
-LATE_ARRIVALS = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
-OVERRUNS = "jobs that ran longer than they requested, and now end then"
+#: Key of `Trace.about`: {text of a note: its `NoteCode`}, unless that is `INPUT`.
+NOTE_CODES = "note_codes"
 
 
 class BadRow(api.Value, frozen=True):
@@ -341,7 +338,7 @@ class SkippedRows:
     def __init__(self) -> None:
         self._rows: list[BadRow] = []
         #: Remarks without duplicates, in order.
-        self._notes: dict[str, None] = {}
+        self._notes: dict[str, NoteCode] = {}
         self._doubts: dict[str, None] = {}
 
     @property
@@ -353,9 +350,9 @@ class SkippedRows:
         """Add a skipped row."""
         self._rows.append(BadRow(str(path), line, why))
 
-    def note(self, text: str) -> None:
+    def note(self, text: str, code: NoteCode = NoteCode.INPUT) -> None:
         """Add a remark, such as columns that are not used."""
-        self._notes.setdefault(text)
+        self._notes.setdefault(text, code)
 
     def doubt(self, text: str) -> None:
         """Add a remark about input that is lost or cannot be true. A run shows it, and a comparison fails."""
@@ -370,15 +367,20 @@ class SkippedRows:
             found = {"left_out": len(rows), "left_out_rows": list(map(str, rows[:MAX_LISTED]))}
         if self._doubts:
             found["doubts"] = list(self._doubts)
+        if codes := {text: code.value for text, code in self._notes.items() if code != NoteCode.INPUT}:
+            found[NOTE_CODES] = codes
         return {**found, "notes": list(self._notes)} if self._notes else found
 
 
 def merge_reports(abouts: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
     """Return the entries of `SkippedRows.about` for several sources together."""
     found: dict[str, Any] = {"left_out": 0, "left_out_rows": [], "notes": [], "doubts": []}
+    codes: dict[str, str] = {}
     for about in abouts:
+        codes |= about.get(NOTE_CODES, {})
         for key in found:
             found[key] += about.get(key, type(found[key])())
+    found[NOTE_CODES] = codes
     found["left_out_rows"] = found["left_out_rows"][:MAX_LISTED]
     return {key: value for key, value in found.items() if value}
 
@@ -391,6 +393,19 @@ def report_notes(about: Mapping[str, Any]) -> list[str]:
         more = "; ..." if number > min(len(rows), LISTED_IN_NOTE) else ""
         notes.insert(0, f"Rows left out: {number:,}: {'; '.join(rows[:LISTED_IN_NOTE])}{more}")
     return notes
+
+
+def to_input_notes(texts: Iterable[str], trace: Trace) -> list[Note]:
+    """Return remarks about a trace or its cluster with their codes."""
+    codes = trace.about.get(NOTE_CODES, {})
+    return [Note(codes.get(text, NoteCode.INPUT), text) for text in texts]
+
+
+def with_note_codes(trace: Trace, codes: Mapping[str, str]) -> Trace:
+    """Return the trace with further entries of `NOTE_CODES`."""
+    if not codes:
+        return trace
+    return replace(trace, about={**trace.about, NOTE_CODES: {**trace.about.get(NOTE_CODES, {}), **codes}})
 
 
 def with_note(trace: Trace, text: str) -> Trace:

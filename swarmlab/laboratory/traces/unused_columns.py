@@ -6,6 +6,9 @@ from typing import NamedTuple
 
 from swarmlab.laboratory.traces.cells import EMPTY
 from swarmlab.laboratory.traces.column_names import squeeze
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
 
 
@@ -20,6 +23,7 @@ class IgnoredSetting(NamedTuple):
     least_values: int = 1
     #: Pattern that a cell contains if it matters.
     cells: str = ""
+    code: NoteCode = NoteCode.INPUT
 
 
 _DEPENDENCIES = "no job waits for the end of another"
@@ -31,7 +35,11 @@ IGNORED = (
     IgnoredSetting("submitline", _DEPENDENCIES, cells=r" (-d|--dep)"),
     IgnoredSetting("arraymaxtasks|maxrunsubjobs", "any number of an array's jobs may run at once"),
     IgnoredSetting("reservation(id|name)?|idresv|resv(id|name)|advres", "no nodes are set aside"),
-    IgnoredSetting("constraints?|features?|gpu(type|model|spec)|host", "a job may run on any kind of node"),
+    IgnoredSetting(
+        "constraints?|features?|gpu(type|model|spec)|host",
+        "a job may run on any kind of node",
+        code=NoteCode.WITHOUT_SITE_NODES,
+    ),
     IgnoredSetting("licenses?|software", "no job waits for a license"),
     IgnoredSetting("exclusive", _SHARED),
     IgnoredSetting("place|naccesspolicy", _SHARED, cells="excl|single"),
@@ -56,7 +64,9 @@ def note_unused_columns(table: TextTable) -> None:
     """Add a remark for each of `IGNORED` that valid rows have in a column that was not read, and for partitions."""
     queues = compress(table.peek("queue"), table.good.tolist())
     if table.headers.get("queue") == "partition" and len(set(queues)) > 1:
-        table.remark("all partitions share all machines; ?skip=partition:NAME leaves one out")
+        table.remark(
+            "all partitions share all machines; ?skip=partition:NAME leaves one out", NoteCode.WITHOUT_SITE_NODES
+        )
     for setting in IGNORED:
         headers = [
             header
@@ -64,7 +74,9 @@ def note_unused_columns(table: TextTable) -> None:
             if re.fullmatch(setting.headers, squeeze(_PREFIX.sub("", header))) and _matters(table, column, setting)
         ]
         if headers:
-            table.remark(f"{', '.join(headers)} {'are' if headers[1:] else 'is'} not used: {setting.effect}")
+            table.remark(
+                f"{', '.join(headers)} {'are' if headers[1:] else 'is'} not used: {setting.effect}", setting.code
+            )
 
 
 def _matters(table: TextTable, column: str, setting: IgnoredSetting) -> bool:

@@ -41,7 +41,7 @@ from swarmlab.plugin.hosting.loading import (
     split_spec,
 )
 from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
+from swarmlab.plugin.hosting.plugin_notes import PluginNote, is_shipped
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (
@@ -323,8 +323,13 @@ class Host(HookCalls):
 
     def list_notes(self) -> list[tuple[str, str]]:
         """Return (strategy or plugin, note) for all that has run without a fault, but probably not as it was meant."""
+        return [(note.plugin, note.text) for note in self.list_coded_notes()]
+
+    def list_coded_notes(self) -> list[PluginNote]:
+        """Return the same notes with their codes."""
         real_inputs = [] if self.real_time else self.registry.real_inputs
-        return [*self.registry.uncalled_hooks, *real_inputs, *self.plugin_notes.list_notes()]
+        of_source = [PluginNote(plugin, text) for plugin, text in (*self.registry.uncalled_hooks, *real_inputs)]
+        return [*of_source, *self.plugin_notes.list_notes()]
 
     @property
     def shortcuts(self) -> PlanShortcuts | None:

@@ -4,7 +4,7 @@ import inspect
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
-from typing import Any, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import numpy as np
 
@@ -37,6 +37,16 @@ _IDLE = {
         "task.service is an id, and view.services[task.service].name its name",
     ),
 }
+
+
+class PluginNote(NamedTuple):
+    """A note about a strategy or plugin."""
+
+    plugin: str
+    text: str
+    code: Literal["plugin", "idle_hook", "unknown_name"] = "plugin"
+    #: The hook whose results had no effect.
+    hook: str = ""
 
 
 def is_shipped(code: object) -> bool:
@@ -194,16 +204,22 @@ class PluginNotes:
                         "fall with node.count(task.service), or limit the replicas per node"
                     )
 
-    def list_notes(self) -> Iterator[tuple[str, str]]:
-        """Yield (strategy or plugin, note), the probable causes first."""
+    def list_notes(self) -> Iterator[PluginNote]:
+        """Yield the notes, the probable causes first."""
         self._read_nodes()
         for plugin, used in sorted(self._used.items()):
-            yield from [(plugin, text) for kind, text in sorted(used) if kind == "remark"][:MOST_UNKNOWN]
+            yield from [PluginNote(plugin, text) for kind, text in sorted(used) if kind == "remark"][:MOST_UNKNOWN]
             for kind, name in self._find_unknown(used)[:MOST_UNKNOWN]:
                 name = name.removeprefix("node.labels.")
                 near = get_close_matches(name, sorted(other for own, other in self._known if own == kind)[:2000], 1)
-                yield plugin, f"it names the {kind} {name!r}, which has never existed{api.did_you_mean(near)}"
-        yield from ((plugin, text) for plugin, notes in sorted(self._notes.items()) for text in notes.values() if text)
+                text = f"it names the {kind} {name!r}, which has never existed{api.did_you_mean(near)}"
+                yield PluginNote(plugin, text, "unknown_name")
+        for plugin, notes in sorted(self._notes.items()):
+            for subject, text in notes.items():
+                if text:
+                    yield (
+                        PluginNote(plugin, text, "idle_hook", subject) if subject in _IDLE else PluginNote(plugin, text)
+                    )
 
 
 def _places_by_score(strategy: Strategy) -> bool:

@@ -17,11 +17,12 @@ from msgspec.structs import replace
 from swarmlab.api import SECOND, InvalidSpec, NotFound, Resources, seconds
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
+from swarmlab.laboratory.experiment.decision_log import DecisionLog
 from swarmlab.laboratory.experiment.measures import ADVISORY
 from swarmlab.laboratory.experiment.results import load, save
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.laboratory.experiment.simulate import DecisionLog, simulate, simulate_trace
+from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD

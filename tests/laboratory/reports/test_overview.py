@@ -12,6 +12,11 @@ from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import ArmAims
 from swarmlab.laboratory.reports.openmetrics import _ScorecardRow
 from swarmlab.laboratory.reports.overview import ResultCell, to_overview
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+    to_notes,
+)
 
 pytestmark = pytest.mark.quick
 
@@ -76,7 +81,8 @@ def test_thresholds_replace_the_objective():
 
 def test_likely_bugs_are_the_first_of_three_notes():
     comparisons = replace(judge("a"), warnings=("Changed.",)), judge("b")
-    overview = to_overview(a_report(*comparisons, notes=("One", "Two", "Bug"), plugin_notes=("Bug",)))
+    notes = [*to_notes(NoteCode.RUN, ["One", "Two"]), Note(NoteCode.IDLE_HOOK, "Bug")]
+    overview = to_overview(a_report(*comparisons).with_notes(notes))
     assert (overview.notes, overview.more_notes) == (["Bug.", "a: Changed.", "One."], 1)
 
 
@@ -108,7 +114,9 @@ def test_tasks_that_never_get_a_node_take_a_free_note(share, notes, is_shown):
     effects = tuple(
         replace(one, baseline=share, candidate=share) if one.metric == "unplaced" else one for one in comparison.effects
     )
-    report = a_report(replace(comparison, effects=effects, wait_cause="No suitable node."), notes=tuple(notes))
+    report = a_report(replace(comparison, effects=effects, wait_cause="No suitable node.")).with_notes(
+        to_notes(NoteCode.RUN, notes)
+    )
     assert ("No suitable node." in to_overview(report).notes) == is_shown
 
 
@@ -143,3 +151,10 @@ def test_a_custom_metric_is_suggested_although_it_is_named_like_a_judged_one(is_
     [gain] = (one for one in comparison.effects if one.metric == "imbalance_cpu")
     other = replace(gain, metric="imbalance_memory", role="", is_own=is_own)
     assert _suggest_metric(replace(comparison, effects=(gain, other)))[0] == suggested
+
+
+def test_notes_are_ranked_by_their_codes_and_not_their_words():
+    codes = NoteCode.USUAL_INPUT, NoteCode.RUN, NoteCode.UNMODELED_INPUT, NoteCode.END
+    notes = list(map(Note, codes, ("Usual", "The mean wait is not modeled", "Ignored", "Really?")))
+    overview = to_overview(a_report(judge("a")).with_notes(notes))
+    assert (overview.notes, overview.more_notes) == (["Really?", "Ignored.", "The mean wait is not modeled."], 0)

@@ -38,7 +38,8 @@ def a_report(*settings, base=0.5, aims=None):
             ),
         )
         aim = aims[number - 1] if aims else AIM
-        fields = {"seeds": 6, "identical": False, "verdict": "better", "reason": "", "summary": "It is better."}
+        fields = {"seeds": 6, "identical": False, "verdict": "better", "reason": "", "headline": "It is better."}
+        fields |= {"summary": "It is better.", "aim_statement": AIM if "--metric" in aim else aim}
         if "--metric" in aim:
             fields |= {"suggested_metric": "packing", "suggestion": aim.removeprefix(f"{AIM} ")}
         comparisons.append(Comparison(candidate=arm.name, baseline="old", effects=effects, aim_summary=aim, **fields))

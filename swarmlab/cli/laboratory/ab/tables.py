@@ -43,9 +43,7 @@ _STYLES = {
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    reason = comparison.reason.replace("; price: ", "; more disruption: ")  # JSON keeps the released wording.
-    if reason.startswith(prefix := f"{INCONCLUSIVE}: "):
-        reason = f"not enough evidence on {reason.removeprefix(prefix)}"
+    reason = comparison.reader_reason or comparison.reason
     return reason + ("; but see the caveats above" if has_caveats else "")
 
 

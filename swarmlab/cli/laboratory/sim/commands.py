@@ -37,6 +37,7 @@ def run(options: argparse.Namespace) -> int:
     _check_flags(options)
     from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
     from swarmlab.laboratory.experiment.run_host import check_move_settings
+    from swarmlab.laboratory.traces.notes import ABOUT_MOVES
 
     runs = _runs(options)
     check_move_settings(runs[0])
@@ -71,9 +72,10 @@ def run(options: argparse.Namespace) -> int:
         for note in (*summaries[0].notes, *others):
             print_line(f"Note: {note}", error=True)
         return report_failures(summaries[0].failures)
-    shown = set(results[0].held_back.to_notes()) if options.output in ("table", "wide") else ()
-    for note in (note for note in results[0].notes if note not in shown):
-        print_line(f"Note: {note}", error=True)
+    shown = ABOUT_MOVES if options.output in ("table", "wide") else ()
+    for coded in results[0].coded_notes:
+        if coded.code not in shown:
+            print_line(f"Note: {coded}", error=True)
     if advice := advise_on_estimates(results[:1]):
         print_line(f"Note: {advice}", error=True)
     if results[0].done < 1:
@@ -189,7 +191,8 @@ def _simulate(
 ) -> tuple[list["RunResult"], list["ScenarioResult"]]:
     """Return the result of each run, and with --scenario its summary. `log` and `end_state` are of the first one."""
     from swarmlab.laboratory.experiment.runs import Interrupted
-    from swarmlab.laboratory.experiment.simulate import open_run, simulate_scenario, simulate_with_host
+    from swarmlab.laboratory.experiment.scenario_run import simulate_scenario
+    from swarmlab.laboratory.experiment.simulate import open_run, simulate_with_host
 
     results, summaries = [], []
     for place, given in enumerate(runs):

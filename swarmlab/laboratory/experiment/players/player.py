@@ -25,6 +25,9 @@ from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
 from swarmlab.laboratory.experiment.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.notes import (
+    Note,
+)
 from swarmlab.plugin import Host
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 
@@ -68,15 +71,18 @@ class PreparedTrace(NamedTuple):
     rejected: NDArray[np.bool_]
     #: Planned duration of the run.
     end: api.Duration
-    notes: Sequence[str]
+    notes: Sequence[Note]
     elastic: ElasticJobs | None = None
     #: As in `RunResult`.
     doubts: Sequence[str] = ()
     #: {index of a task that runs at the start: its place}
     started: Mapping[int, StartedTask] = {}
     #: Notes about these, which come before the others.
-    start_notes: Sequence[str] = ()
+    start_notes: Sequence[Note] = ()
     profile: PlatformProfile = SWARMLAB
+    #: As in `RunResult` and `RunReasons`.
+    unmodelled: Sequence[str] = ()
+    names_nodes: bool = False
 
 
 def create_player(

@@ -14,8 +14,17 @@ from swarmlab import api
 from swarmlab.laboratory.traces.column_names import TableSettings, parse_settings
 from swarmlab.laboratory.traces.distributions import PortableRandom
 from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
-from swarmlab.laboratory.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
+from swarmlab.laboratory.traces.trace import (
+    Trace,
+    with_columns,
+    with_later_start,
+    with_note,
+    with_note_codes,
+)
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
 FORMATS = {
@@ -303,6 +312,5 @@ def _count_from_start(trace: Trace) -> Trace:
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
     first = np.datetime64(start // api.SECOND, "s")
-    note = f"{SHIFTED_TIMES}, which is {first} UTC as Unix time; a run treats that time as midnight"
-    found.about["notes"] = [*found.about.get("notes", ()), note]
-    return found
+    note = f"times count from the first one, which is {first} UTC as Unix time; a run treats that time as midnight"
+    return with_note_codes(with_note(found, note), {note: NoteCode.USUAL_INPUT.value})

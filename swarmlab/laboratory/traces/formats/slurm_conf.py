@@ -13,7 +13,10 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.slurm_conf_keys import SCHEDULING, list_unknown_keys
 from swarmlab.laboratory.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
 from swarmlab.laboratory.traces.machines import MAX_MACHINES, SLURM_SITE
-from swarmlab.laboratory.traces.trace import NOT_MODELLED, SkippedRows, Trace, TraceMachine, join_names, machine_trace
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
+from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine, join_names, machine_trace
 
 #: Labels with lists that commas separate.
 PARTITIONS, FEATURES, GPU_KINDS = "slurm.partitions", "slurm.features", "model"
@@ -44,12 +47,12 @@ def read_site(path: Path) -> Trace:
             "or the output of `scontrol show config`, `nodes` and `partitions` in one file"
         )
 
-    def note(what: str, names: Iterable[str]) -> None:
+    def note(what: str, names: Iterable[str], code: NoteCode = NoteCode.INPUT) -> None:
         if listed := list(names):
-            remarks.note(f"{path}: {what}: {len(listed):,} ({join_names(listed)})")
+            remarks.note(f"{path}: {what}: {len(listed):,} ({join_names(listed)})", code)
 
     unknown_keys = dict.fromkeys(list_unknown_keys(records))
-    note(f"keys that are misspelled, misplaced or {NOT_MODELLED}", unknown_keys)
+    note("keys that are misspelled, misplaced or not modeled", unknown_keys, NoteCode.UNMODELED_INPUT)
     settings = {key: value for one in records if one.kind not in OBJECTS for key, value in one.values.items()}
     if not any(node.is_shown for node in nodes.values()):
         advice = "`scontrol show nodes` has the real ones"
@@ -76,7 +79,7 @@ def read_site(path: Path) -> Trace:
     unsized = (name for name, node in nodes.items() if _SIZES.isdisjoint(node.values))
     note("nodes without CPUs, sockets or cores, which get one CPU", unsized)
     others = {item[0] for node in nodes.values() for item in _split_gres(node)} - {"gpu"}
-    note(f"kinds of Gres that are {NOT_MODELLED}", sorted(others))
+    note("kinds of Gres that are not modeled", sorted(others), NoteCode.UNMODELED_INPUT)
     values = {name: dict[str, str]() for name in undescribed} | {name: one.values for name, one in partitions.items()}
     site = _describe_site(settings, values, sorted({*unknown_keys, *others}))
     machines = [_to_machine(name, node, memberships[name], site) for name, node in nodes.items()]

@@ -9,6 +9,9 @@ from itertools import compress
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, CellError
 from swarmlab.laboratory.traces.formats.submit_line import allows_any_nodes
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
 
 #: {number of a resource in the database: its name}. Numbers above 1000 are generic resources, which are GPUs.
@@ -57,7 +60,7 @@ def add_sizes(table: TextTable) -> None:
     table.add_column("gpu", gpus)
     others = sorted({name for resources in compress(tres, table.good.tolist()) for name in resources} - _KNOWN_TRES)
     if len(models := list(filter(_GPU.fullmatch, others))) > 1:
-        table.remark(f"all kinds of GPUs count as one: {', '.join(models[:10])}")
+        table.remark(f"all kinds of GPUs count as one: {', '.join(models[:10])}", NoteCode.WITHOUT_SITE_NODES)
     if others := [name for name in others if not _GPU.fullmatch(name)]:
         table.remark(f"resources that no job reserves here: {', '.join(others[:10])}")
 

@@ -6,8 +6,10 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from itertools import compress
 
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
 from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.trace import NOT_MODELLED
 
 _SHORT = {"d": "dependency", "a": "array", "p": "partition", "C": "constraint", "G": "gpus"}
 _SHORT |= {"w": "nodelist", "F": "nodefile", "x": "exclude", "L": "licenses", "n": "ntasks", "N": "nodes"}
@@ -48,7 +50,7 @@ def add_options(table: TextTable) -> None:
     add("queues", [asked if actual in ("", *asked.split(",")) else "" for asked, actual in pairs])
     if unused := Counter(name for own in compress(options, table.good.tolist()) for name in own["unused"].split()):
         counts = ", ".join(f"--{name} ({count:,})" for name, count in sorted(unused.items()))
-        table.remark(f"options of jobs that are {NOT_MODELLED}: {counts}")
+        table.remark(f"options of jobs that are not modeled: {counts}", NoteCode.UNMODELED_INPUT)
     add("array", [job.partition("_")[0] if "_" in job else "" for job in table.texts("jobid")])
     # AllocTRES has the kind that a job got, even if any would have done.
     columns = ("reqtres",) if "reqtres" in table else ("reqgres", "alloctres")

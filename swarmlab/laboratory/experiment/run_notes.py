@@ -1,0 +1,130 @@
+"""Notes about what a run leaves out, cuts off or holds back."""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.control_plane.virtual.simulation import (
+    ObservedCluster,
+)
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.players.job_gate import describe_missing
+from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
+from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
+from swarmlab.laboratory.experiment.repacking import empty_view
+from swarmlab.laboratory.experiment.runs import Run, RunReasons, RunResult
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+    to_notes,
+)
+from swarmlab.laboratory.traces.trace import (
+    NO_JOB,
+)
+from swarmlab.laboratory.traces.usage_curves import NO_CURVE
+from swarmlab.plugin import Group, Host
+from swarmlab.scheduling.facts.task_states import is_live
+
+#: The note of the queue `slurm` about rules that no other queue obeys. A queue has no other way to report that.
+_LIMITED = "Limits of the site held back some jobs"
+
+
+def list_plugin_notes(host: Host) -> list[Note]:
+    """Return the likely bugs in the strategies and plugins."""
+    return [
+        Note(NoteCode(one.code), f"{one.plugin}: {one.text}", one.plugin, one.hook) for one in host.list_coded_notes()
+    ]
+
+
+def list_queue_notes(host: Host) -> list[Note]:
+    """Return the texts of `Turn.note` with their codes."""
+    codes = {_LIMITED: NoteCode.SITE_LIMITS} | dict.fromkeys(host.unmodelled, NoteCode.UNMODELED_BY_QUEUE)
+    return [Note(codes.get(text, NoteCode.QUEUE), text) for text in host.notes]
+
+
+def list_move_notes(obstacles: MoveObstacles) -> list[Note]:
+    """Return what held back the moves."""
+    return [
+        *to_notes(NoteCode.MOVE_LIMIT, obstacles.describe_limits()),
+        *to_notes(NoteCode.MOVE_OBSTACLE, obstacles.describe_delays()),
+        *(Note(NoteCode.STANDSTILL, str(one), standstill=one) for one in obstacles.list_standstill()),
+    ]
+
+
+def with_coded_notes(result: RunResult) -> RunResult:
+    """Return the result of another version with `coded_notes`. Before 0.9.0, other fields showed the kind of a note."""
+    if result.coded_notes:
+        return result
+    reasons = result.reasons or RunReasons()
+    known = [
+        *to_notes(NoteCode.INPUT, reasons.input_notes),
+        *to_notes(NoteCode.PLUGIN, reasons.plugin_notes),
+        *list_move_notes(result.held_back),
+        Note(NoteCode.SITE_LIMITS, _LIMITED),
+    ]
+    by_text = {note.text: note for note in known}
+    return result.with_notes(after=[by_text.get(text, Note(NoteCode.RUN, text)) for text in result.notes])
+
+
+def describe_unused_input(trace: Trace, arrives: NDArray[np.bool_], host: Host) -> list[str]:
+    """Return notes about the parts of a trace that the run leaves out."""
+    notes = describe_missing(trace.jobs)
+    if late := len(trace) - int(arrives.sum()):
+        notes.append(f"Tasks left out, since they arrive after the horizon: {late:,} of {len(trace):,}")
+    if trace.usage and (without := np.count_nonzero(trace.curve[arrives] == NO_CURVE)):
+        notes.append(f"Tasks without usage, which use what they reserve: {without:,} of {int(arrives.sum()):,}")
+    if trace.usage and host.hooks.usages:
+        notes.append(f"Strategies see the samples of {host.hooks.usages[0].plugin}, not the usage of the workload")
+    of_jobs = arrives & (trace.job != NO_JOB)
+    if endless := len(np.unique(trace.job[of_jobs & (trace.lifetime == ENDLESS)])):
+        notes.append(f"Jobs without an end, which keep their machines and count in no metric of jobs: {endless:,}")
+    if host.hooks.queues and (unknown := sum(not job.requested for job in trace.jobs)):
+        notes.append(
+            f"Jobs without a requested time, which a queue expects to run for 100 years: {unknown:,}. "
+            "The transform `| requests:1` shows it the true run times"
+        )
+    labelled = [trace.kinds[kind] for kind in np.unique(trace.kind[of_jobs]).tolist() if trace.kinds[kind].labels]
+    if labelled and host.hooks.affinities:
+        view = empty_view((), (), host, EPOCH)
+        for kind in labelled:
+            terms = host.affinity(Group(id=kind.name, service_name=kind.name, labels=kind.labels), view)
+            if any(term.is_about_tasks for _, term in terms):
+                notes.append(f"Jobs are no services, so no affinity term counts the tasks of {kind.name}")
+    return notes
+
+
+def describe_idle_end(run: Run, player: WorkloadPlayer, cluster: ObservedCluster) -> list[str]:
+    """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
+    busy = player.last_task_change - cluster.events.start
+    if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
+        return []
+    return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
+
+
+def describe_late_boot(run: Run, trace: Trace, cluster: ObservedCluster) -> list[str]:
+    """Return a note if the run ends less than a boot time after the last task without a job arrives.
+
+    It does not depend on whether a task is pending, because `ab` shows only the notes of the first seed.
+    """
+    if run.horizon or not cluster.host.hooks.powers:
+        return []
+    arrivals = trace.at[trace.job == NO_JOB]
+    boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
+    if not len(arrivals) or int(arrivals.max()) + boot_time < cluster.elapsed:
+        return []
+    # An earlier horizon would cut off the energy of finite tasks.
+    end = int((trace.at + np.maximum(trace.lifetime, 0)).max()) + boot_time
+    return [
+        "The run ends before a node could boot for the last task, and tasks that wait for a boot count as unfinished "
+        f"work. Set --horizon to {end // api.MINUTE + 2}m or more"
+    ]
+
+
+def describe_tariff(run: Run, host: Host) -> list[str]:
+    """Return a note if the plugin `power` assumes a start at midnight, but the log starts at another time of day."""
+    option, hour = "power.start_hour", round(host.run_facts.log_start / api.HOUR, 2) % 24
+    if not hour or option not in host.hooks.options or option in run.parameters:
+        return []
+    return [f"power_cost assumes that the run starts at midnight. For the log's time of day: --set {option}={hour:g}"]

@@ -1,0 +1,102 @@
+"""Runs a scenario file, and measures it as a trace is measured."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab.api.quantities import parse_duration
+from swarmlab.control_plane.virtual.simulation import (
+    ObservedCluster,
+    find_settings,
+)
+from swarmlab.laboratory.experiment.job_outcomes import pending_share
+from swarmlab.laboratory.experiment.players.player import RunObserver
+from swarmlab.laboratory.experiment.players.trace_player import describe_waiting
+from swarmlab.laboratory.experiment.plugin_results import read_final_view, with_decision, with_plugin_results
+from swarmlab.laboratory.experiment.run_checks import check_scenario, check_times
+from swarmlab.laboratory.experiment.run_metrics import RunMetrics
+from swarmlab.laboratory.experiment.run_notes import (
+    list_move_notes,
+    list_plugin_notes,
+)
+from swarmlab.laboratory.experiment.runs import Run, RunResult
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+    to_notes,
+)
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+
+if TYPE_CHECKING:
+    from swarmlab.sim import ScenarioResult, SimCluster
+
+
+def simulate_scenario(
+    run: Run,
+    host: Host,
+    log: Path | None = None,
+    progress: Callable[[float], None] | None = None,
+    watch: RunObserver | None = None,
+    *,
+    every_plan: bool = False,
+) -> "tuple[RunResult, ScenarioResult]":
+    """Run a scenario file, which has its own cluster and simulates each message. Return its metrics and its summary.
+
+    `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
+    """
+    from swarmlab.sim import Regret, load_scenario, play_scenario
+
+    check_scenario(run, host)
+    scenario = load_scenario(Path(run.workload))
+    end = parse_duration(scenario.until)
+    check_times(run, end)
+    specs = [entry.spec(name).task for name, entry in scenario.services.items()]
+    counts = np.array([entry.replicas for entry in scenario.services.values()], np.int64)
+    observers = [watch] if watch else []
+    scene = None
+    if run.scene:
+        from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+
+        scene = SceneObserver(run, of_scenario=True)
+        observers.append(scene.follow)
+    observed: list[tuple[ObservedCluster, RunMetrics]] = []
+
+    def follow(cluster: "SimCluster") -> None:
+        metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
+        cluster.subscribe(metrics.on_commit)
+        if scenario.has_usage:
+            from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
+
+            usage = ScenarioMeter(scenario, cluster, run.warmup)
+            metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
+        observed.append((cluster, metrics))
+        for observer in observers:
+            observer(cluster, end)
+
+    try:
+        summary = play_scenario(
+            scenario,
+            host,
+            run.workload,
+            run.decision_seed,
+            log,
+            progress=progress,
+            follow=follow,
+            settings=find_settings(run.parameters, host),
+            warmup=run.warmup,
+        )
+    except LimitExceeded as error:
+        raise with_decision(error, describe_waiting(observed[0][0])) from error
+    if run.regret:
+        summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
+    [(cluster, metrics)] = observed
+    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(cluster.view.tasks())}
+    notes = [*list_move_notes(summary.held_back), *to_notes(NoteCode.RUN, summary.failures)]
+    result = metrics.result(summary.log_sha256, more).with_notes(before=notes)
+    result = with_plugin_results(result, cluster.host, metrics, read_final_view(cluster))
+    result = replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None)
+    summary = replace(summary, notes=tuple(map(str, list_plugin_notes(host))))
+    return metrics.with_estimates(result), summary

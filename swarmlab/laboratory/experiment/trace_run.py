@@ -1,0 +1,205 @@
+"""Plays a prepared trace on a simulated cluster, and collects its result."""
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import (
+    ObservedCluster,
+)
+from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.laboratory.experiment.batch_results import with_batch_results
+from swarmlab.laboratory.experiment.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.job_outcomes import unserved_share
+from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, create_player
+from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, TracePlayer
+from swarmlab.laboratory.experiment.plugin_results import read_final_view, with_decision, with_plugin_results
+from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
+from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
+from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
+from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
+from swarmlab.laboratory.experiment.run_notes import (
+    describe_idle_end,
+    describe_late_boot,
+    describe_tariff,
+    list_move_notes,
+)
+from swarmlab.laboratory.experiment.run_start import (
+    describe_end,
+    describe_placeless,
+    is_static,
+)
+from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
+from swarmlab.laboratory.traces.notes import (
+    Note,
+    NoteCode,
+    to_notes,
+)
+from swarmlab.laboratory.traces.trace import (
+    NO_JOB,
+    is_service,
+)
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+
+#: Number of steps of the planned duration, each with a call of `progress`.
+STEPS = 200
+
+
+class RunCallbacks(NamedTuple):
+    """The arguments of `simulate_trace` with these names."""
+
+    progress: Callable[[float], None] | None
+    watch: RunObserver | None
+    on_sample: Callable[[ClusterSample], None] | None
+    on_end: Callable[[], None]
+
+
+class TraceRun:
+    """The cluster, the player and the meters of one run."""
+
+    def __init__(
+        self, run: Run, prepared: PreparedTrace, host: Host, log: DecisionLog, callbacks: RunCallbacks
+    ) -> None:
+        self._run, self._prepared, self._trace = run, prepared, prepared.trace
+        self._host, self._log, self._callbacks = host, log, callbacks
+        #: With a long queue, most of the work comes after the planned end.
+        self._counts_starts = bool(self._trace.jobs) and not run.horizon
+        #: Real nanoseconds of each decision.
+        self._spans: list[int] = []
+        host.run_facts = RunFacts(run.decision_seed, EPOCH, _find_log_start(self._trace))
+        observers = [callbacks.watch] if callbacks.watch else []
+        self._scene = None
+        if run.scene and not self._trace.jobs:
+            from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+
+            self._scene = SceneObserver(run, of_scenario=False)
+            observers.append(self._scene.follow)
+        self._cluster, self._player, self._metrics = create_player(
+            run, prepared, host, log, self._spans, self._create_metrics, observers
+        )
+
+    def play(self) -> RunResult:
+        """Return the result. Raises the same as `simulate`."""
+        done, result = 0.0, None
+        try:
+            for step in range(1, STEPS + 1):
+                done = (step - 1) / STEPS
+                self._play_step(step)
+            result = self._finish(1.0)
+            return self._metrics.with_estimates(result)
+        except KeyboardInterrupt as error:
+            raise Interrupted(replace(result, done=done) if result else self._finish(done)) from error
+        except LimitExceeded as error:
+            raise with_decision(error, self._player.describe_decision()) from error
+
+    def _create_metrics(self, cluster: ObservedCluster) -> RunMetrics:
+        prepared = self._prepared
+        counts = np.bincount(self._trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
+        return RunMetrics(self._run, cluster, prepared.specs, counts, prepared.end, self._on_sample)
+
+    def _on_sample(self, sample: ClusterSample) -> None:
+        if self._callbacks.on_sample is not None:
+            self._callbacks.on_sample(sample)
+        if self._callbacks.progress is not None and self._counts_starts:
+            self._callbacks.progress(self._player.progress.started_share())
+
+    def _play_step(self, step: int) -> None:
+        self._player.run_until(api.Duration(self._prepared.end * step // STEPS))
+        if step == STEPS and self._trace.jobs:
+            self._metrics.continue_sampling()
+            self._player.run_until_jobs_end(self._run.horizon)
+        if self._callbacks.progress is not None and (step == STEPS or not self._counts_starts):
+            self._callbacks.progress(step / STEPS)
+
+    def _finish(self, done: float) -> RunResult:
+        """Return the result. The means over time end now, and the run goes on only for completion times and totals."""
+        self._log.close()
+        hours, node_periods = self._metrics.read_power()
+        result = self._read_result(hours, done)
+        result = with_batch_results(result, self._trace, self._player, self._cluster)
+        result = self._with_facts(result)
+        view = read_final_view(self._cluster)
+        self._callbacks.on_end()
+        if hours and done == 1 and self._can_end_tasks():
+            assert isinstance(self._player, TracePlayer), "a pool has no meter"
+            self._player.run_until_all_end()
+            hours, node_periods = self._metrics.read_power()
+            result = replace(result, metrics={**result.metrics, **hours})
+        result = with_plugin_results(result, self._host, self._metrics, view, node_periods)
+        return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
+
+    def _can_end_tasks(self) -> bool:
+        """Return whether finite tasks outside jobs may run to their ends. A long queue has a note instead."""
+        if self._run.horizon or self._player.progress.unstarted > LONG_QUEUE:
+            return False
+        return bool(((self._trace.job == NO_JOB) & (self._trace.lifetime != ENDLESS)).any())
+
+    def _read_result(self, hours: Mapping[str, float], done: float) -> RunResult:
+        """Return the metrics, the notes and the scene at the end of the measured time."""
+        run, prepared, trace, cluster = self._run, self._prepared, self._trace, self._cluster
+        rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
+        standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
+        held_back = self._log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
+        notes = to_notes(NoteCode.PLUGIN, [*describe_late_boot(run, trace, cluster), *describe_tariff(run, self._host)])
+        notes += prepared.start_notes
+        if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):
+            text = describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off)
+            notes.append(Note(NoteCode.END, text))
+        notes += list_move_notes(held_back)
+        notes += prepared.notes
+        notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player, cluster))
+        result = self._metrics.result(self._log.sha256, self._read_metrics(hours), done).with_notes(before=notes)
+        if batches := self._log.proofs.describe():
+            result = result.with_notes(after=[Note(NoteCode.RUN, f"Batches: {batches}")])
+        return replace(result, held_back=held_back, scene=self._scene.finish() if self._scene else None)
+
+    def _read_metrics(self, hours: Mapping[str, float]) -> dict[str, float]:
+        """Return the metrics that `RunMetrics` does not collect."""
+        trace, metrics = self._trace, dict(hours)
+        if hours and (trace.job == NO_JOB).any():
+            boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
+            times = self._player.progress.times
+            metrics["unserved_time"] = unserved_share(trace, times, self._cluster.elapsed, boot_time)
+        metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
+        for share in (50, 99):
+            metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6
+        return metrics
+
+    def _with_facts(self, result: RunResult) -> RunResult:
+        """Return the result with what a comparison needs to know about the workload."""
+        prepared, trace, cluster, reasons = self._prepared, self._trace, self._cluster, result.reasons
+        if reasons is not None:
+            if len(trace.machines) == 1 and (trace.job != NO_JOB).all():
+                reasons = to_pool_reasons(result.periods)
+            too_large = int(prepared.rejected.sum())
+            reasons = replace(
+                reasons,
+                missing_load=describe_missing_load(trace),
+                overload=self._metrics.read_overload(),
+                has_replicas=any(map(is_service, trace.kinds)),
+                placeless="" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed),
+                names_nodes=prepared.names_nodes,
+                has_start=bool(prepared.started),
+            )
+        rejected = np.unique(trace.job[prepared.rejected]).tolist()
+        return replace(
+            result,
+            reasons=reasons,
+            doubts=tuple(prepared.doubts),
+            unmodelled=(*prepared.unmodelled, *self._host.unmodelled),
+            has_outages=any(event.event == "stop" for event in trace.events),
+            rejected_jobs=tuple(trace.jobs[job].name for job in rejected if job != NO_JOB),
+        )
+
+
+def _find_log_start(trace: Trace) -> api.Instant:
+    date = trace.about.get("date")  # The author of a trace in JSON may have put anything there.
+    return api.Instant(api.seconds(date)) if isinstance(date, int | float) and 0 <= date < 2**32 else EPOCH
