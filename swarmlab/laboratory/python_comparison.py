@@ -32,6 +32,7 @@ from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
 from swarmlab.plugin import Strategy
+from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
 from swarmlab.plugin.hosting.python_arguments import (
     PathArgument,
@@ -152,15 +153,16 @@ def compare(
     [plan] = experiment.plans
     if baseline == "spread" and plan.setting.platform == KUBE.name:
         plan = replace(plan, notes=(*plan.notes, "The baseline is spread; baseline=None compares with kube-scheduler"))
-    trial = Trial(plan, own_chance=own.chance)
-    report = trial.run(SerialBackend(partial(_run_job, own.catalog)))
+    trial = Trial(plan, experiment.create_job, own_chance=own.chance)
+    with use_frozen_sources(experiment.snapshot.sources):
+        report = with_advice(trial.run(SerialBackend(partial(_run_job, own.catalog))), trial, own.catalog)
     if report.interrupted:
         raise KeyboardInterrupt
     if advice := advise_on_estimates(
         [run for arm in plan.arms for run in trial.outcomes(arm.name).values()], "skip_estimates=True"
     ):
         _LOG.warning(advice)
-    return _to_result(with_advice(report, trial, own.catalog).for_readers())
+    return _to_result(report.for_readers())
 
 
 def _check_numbers(seeds: int | None, windows: int | None, floor: float, confidence: float) -> None:
@@ -177,7 +179,8 @@ def _check_numbers(seeds: int | None, windows: int | None, floor: float, confide
 def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
     """Execute a run. Its errors reach the caller with their traceback, except the one that is a verdict."""
     try:
-        return simulate(job.run, own=own)
+        with job.freeze():
+            return simulate(job.run, own=own)
     except EndlessPreemption as error:
         return error.to_failed_run()
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
+from swarmlab.formats.notation.file_reads import report_read
 
 V = TypeVar("V")
 E = TypeVar("E", bound=Enum)
@@ -19,6 +20,7 @@ _MARKS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.B
 
 def read_bytes(path: str | Path, flag: str = "") -> bytes:
     """Return the content of a file. Raises InvalidInput if it cannot be read; `flag` precedes its name there."""
+    report_read(Path(path))
     try:
         return Path(path).read_bytes()
     except OSError as error:

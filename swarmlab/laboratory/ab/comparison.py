@@ -292,10 +292,8 @@ class _MetricRoles:
     def find_measure(self, name: str) -> Measure | None:
         """Return the rule for a metric, if it has a direction. Raises InvalidSpec if a named one has none."""
         better = self._directions.get(name) or better_direction(name, self._own)
-        if name in self._directions and not better:
-            raise api.InvalidSpec(
-                f"metric {name!r} has no known better direction, wanted: {name}:lower or {name}:higher"
-            )
+        if name in self._directions:
+            require_direction(name, better)
         if name in ADVISORY or not better:
             return None
         floor = _LEAST_SHARE if name in self._coarse else metric_info(name, is_own=name in self._own).floor
@@ -306,6 +304,12 @@ class _MetricRoles:
         by_name = {effect.metric: effect for effect in effects}
         prices = [effect for effect in effects if effect.role == "price"]
         return apply_rule(by_name, self.wanted, prices, [by_name[name] for name in self.side_effects])
+
+
+def require_direction(name: str, better: str) -> None:
+    """Raise InvalidSpec if a metric of the objective has no better direction."""
+    if not better:
+        raise api.InvalidSpec(f"metric {name!r} has no known better direction, wanted: {name}:lower or {name}:higher")
 
 
 def _flatten(aims: Sequence[AimLevels]) -> list[str]:

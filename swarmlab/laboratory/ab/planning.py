@@ -10,15 +10,17 @@ from swarmlab.laboratory.ab.judging_rules import with_rules
 from swarmlab.laboratory.ab.request import TrialRequest
 from swarmlab.laboratory.ab.seeds import with_seeds
 from swarmlab.laboratory.ab.trial_report import TrialPlan
+from swarmlab.laboratory.experiment.backends import RunJob
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings
-from swarmlab.laboratory.experiment.loaded_arms import check_shared_settings, load_arms
+from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
+from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, check_shared_settings, load_arms
 from swarmlab.laboratory.experiment.platforms.platform_choice import find_platform
 from swarmlab.laboratory.experiment.platforms.profiles import (
     SWARMLAB,
     PlatformProfile,
 )
 from swarmlab.laboratory.experiment.resolve import is_about_power, resolve
-from swarmlab.laboratory.experiment.runs import Arm, Run
+from swarmlab.laboratory.experiment.runs import SEED, Arm, Run
 from swarmlab.laboratory.traces.sources import (
     is_scenario,
     open_machines,
@@ -36,6 +38,19 @@ class Experiment(NamedTuple):
     plans: Sequence[TrialPlan]
     #: {arm: its commit}
     versions: Mapping[str, "CodeVersion"]
+    snapshot: ExperimentSnapshot
+
+    def list_inputs(self) -> list[str]:
+        """Return the files that the runs read, and the values of parameters, which may name further ones."""
+        values = [value for arm in self.plans[0].arms for value in arm.parameters.values()]
+        return [*self.snapshot.list_files(), *values]
+
+    def create_job(self, arm: str, run: Run) -> RunJob:
+        """Return the job that executes a run with the arm's version of the code."""
+        job = RunJob(arm=arm, run=run)
+        if version := self.versions.get(arm):
+            job = RunJob(arm=arm, run=version.run(run), python=version.python)
+        return self.snapshot.attach(job)
 
 
 def plan_experiment(request: TrialRequest, say: Callable[[str], None], own: Catalog | None = None) -> Experiment:
@@ -72,7 +87,19 @@ def plan_experiment(request: TrialRequest, say: Callable[[str], None], own: Cata
         plans.append(with_rules(with_seeds(plan, request), request, arms))
     for plan in plans[1:]:
         _check_input(Arm(strategy="").run(plan.setting, plan.first_seed))
-    return Experiment(plans, {one.arm.name: one.version for one in arms if one.version})
+    return _freeze(plans, arms)
+
+
+def _freeze(plans: Sequence[TrialPlan], arms: Sequence[LoadedArm]) -> Experiment:
+    """Return the experiment, with the present inputs of all its runs."""
+    snapshot = ExperimentSnapshot({one.arm.name: one.sources for one in arms}, plans[0].measure_owners.values())
+    experiment = Experiment(plans, {one.arm.name: one.version for one in arms if one.version}, snapshot)
+    for plan in plans:
+        for arm in plan.arms:
+            varies = SEED in f"{plan.setting.workload} {arm.cluster or plan.setting.cluster}"
+            for number in range(plan.seeds if varies else 1):
+                experiment.create_job(arm.name, arm.run(plan.setting, plan.first_seed + number))
+    return experiment
 
 
 def _check_out(refs: Sequence[str], say: Callable[[str], None]) -> dict[str, "CodeVersion"]:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -11,7 +10,7 @@ from swarmlab.laboratory.ab.aims import require_known_aims
 from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
-from swarmlab.laboratory.ab.comparison import Comparison, compare_arms
+from swarmlab.laboratory.ab.comparison import Comparison, compare_arms, require_direction
 from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
 from swarmlab.laboratory.ab.missing_values import describe_stateful, find_stateful, judge_missing_values
@@ -43,9 +42,9 @@ from swarmlab.laboratory.ab.trial_report import (
 )
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
+from swarmlab.laboratory.experiment.measures import ADVISORY, better_direction, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
-from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, RunResult, is_about_site
+from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 from swarmlab.laboratory.traces.notes import (
     ABOUT_INPUT,
     ABOUT_PLACEMENT,
@@ -53,9 +52,6 @@ from swarmlab.laboratory.traces.notes import (
     NoteCode,
     to_notes,
 )
-
-if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.versions import CodeVersion
 
 _FAR_OFF = "the replay is far from the log"
 
@@ -66,7 +62,7 @@ class Trial:
     def __init__(
         self,
         plan: TrialPlan,
-        versions: Mapping[str, "CodeVersion"] | None = None,
+        to_job: Callable[[str, Run], RunJob] = lambda arm, run: RunJob(arm=arm, run=run),
         *,
         samples: bool = False,
         scene: bool = False,
@@ -77,7 +73,7 @@ class Trial:
 
         Args:
             plan: What to run.
-            versions: {arm: version} for arms that run other code.
+            to_job: As `Experiment.create_job`.
             samples: The runs of the first seed record their samples.
             scene: Those of the baselines and the first candidate record their scene.
             on_result: Called with the arm and the whole result of each successful run.
@@ -88,7 +84,7 @@ class Trial:
         self._samples, self._on_result = samples, on_result
         self._scene_arms = [arm.name for arm in (*plan.baselines, plan.candidates[0]) if scene and not arm.ref]
         self.plan = plan
-        self._versions = dict(versions or {})
+        self._to_job = to_job
         self._arms = {arm.name: arm for arm in plan.arms}
         self._runs = PairedRuns(self._arms, self._create_job, self._without_unused_rows)
         #: {arm: {seed: result}}
@@ -199,14 +195,14 @@ class Trial:
         return not any(map(self.plan.is_baseline, ended)) and len(ended) < len(self.plan.candidates)
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
-        run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
+        run = self._arms[arm].run(self.plan.setting_at(seed), seed)
         run = replace(run, reasons=True, stateful_measures=self._stateful)
         if seed == self.plan.first_seed:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
-        return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
+        return self._to_job(arm, run)
 
     def _check(self, arm: str, result: RunResult | FailedRun) -> None:
-        """Raise `InvalidSpec` at the first run if a metric does not exist, or if the run fails at every seed."""
+        """Raise `InvalidSpec` at the first run if a metric or its direction is unknown, or if all seeds will fail."""
         if isinstance(result, RunResult):
             if result.metrics.get("unfinished") and not self.plan.is_baseline(arm):
                 return  # It may lack a metric because of its undone work; `compare_arms` decides.
@@ -214,6 +210,9 @@ class Trial:
                 if name in self._stateful and name not in result.metrics:
                     raise api.InvalidSpec(describe_stateful(name, self._arms[arm]))
                 find_metric(name, result.metrics)
+            for measure in self.plan.rules.measures:
+                name = find_metric(measure.name, result.metrics)
+                require_direction(name, measure.better or better_direction(name, result.directions))
             if result.aims and not self.plan.rules.named_metrics:
                 own = result.reasons.unequal_measures if result.reasons else {}
                 require_known_aims(result.aims.plugins, [*result.metrics, *own])

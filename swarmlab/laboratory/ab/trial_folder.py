@@ -8,11 +8,12 @@ jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
 import csv
 import re
 from collections.abc import Iterator, Sequence
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.results import RUN_COLUMNS, load, read_rows, save, write_rows
+from swarmlab.laboratory.experiment.results import RUN_COLUMNS, RUN_FILES, load, read_rows, save, write_rows
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
@@ -45,12 +46,21 @@ class TrialFolder:
         #: {(place of the workload, place of the arm, seed): folder of the run}
         self._folders: dict[tuple[int, int, int], Path] = {}
 
+    def list_outputs(self) -> list[Path]:
+        """Return its tables, and the files of earlier runs that it may replace."""
+        files = [self._directory / name for name in TRIAL_COLUMNS]
+        for workload, place in product(range(len(self._workloads)), range(len(self._arms))):
+            earlier = (self._directory / self._to_folder(workload, place)).glob("seed-*/*")
+            files += sorted(file for file in earlier if file.name in RUN_FILES)
+        return files
+
+    def _to_folder(self, workload: int, place: int) -> Path:
+        return Path(f"workload-{workload + 1}" if len(self._workloads) > 1 else "", self._names[place])
+
     def add(self, workload: int, arm: str, result: RunResult) -> None:
         """Write a run on the workload at this place. Raises StateError."""
         place, seed = self._arms.index(arm), result.run.seed
-        folder = Path(
-            f"workload-{workload + 1}" if len(self._workloads) > 1 else "", self._names[place], f"seed-{seed}"
-        )
+        folder = self._to_folder(workload, place) / f"seed-{seed}"
         save(result, self._directory / folder)
         self._folders[workload, place, seed] = folder
 

@@ -9,10 +9,10 @@ import sys
 import threading
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from importlib import import_module
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -20,9 +20,11 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
 from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.fixed_inputs import FixedInputs, require_inputs
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
@@ -160,6 +162,15 @@ class RunJob(api.Value, frozen=True, kw_only=True):
     run: Run
     #: Interpreter of another version's environment; empty: the current one.
     python: str = ""
+    #: The user's code as from `read_code`, and the inputs, when the experiment began.
+    sources: Mapping[str, bytes] = {}
+    inputs: FixedInputs | None = None
+
+    @contextmanager
+    def freeze(self) -> Iterator[None]:
+        """Let the block run that code. Raises InvalidSpec if it reads other inputs."""
+        with use_frozen_sources(self.sources), require_inputs(self.inputs) if self.inputs else nullcontext():
+            yield
 
 
 JobResult = RunResult | FailedRun
@@ -175,13 +186,14 @@ def run_job(
 ) -> JobResult:
     """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
-        if job.python:
-            from swarmlab.laboratory.experiment.versions import simulate_in
+        with job.freeze():
+            if job.python:
+                from swarmlab.laboratory.experiment.versions import simulate_in
 
-            return simulate_in(job.python, job.run)
-        from swarmlab.laboratory.experiment.simulate import simulate
+                return simulate_in(job.python, job.run)
+            from swarmlab.laboratory.experiment.simulate import simulate
 
-        return simulate(job.run, watch=observer, progress=progress)
+            return simulate(job.run, watch=observer, progress=progress)
     except (api.InvalidSpec, api.NotFound, api.Unsupported) as error:
         return FailedRun(error=str(error), hopeless=True)
     except LimitExceeded as error:

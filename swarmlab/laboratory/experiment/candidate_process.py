@@ -18,6 +18,7 @@ from swarmlab import api
 from swarmlab.framework.process.owned_process import OwnedProcess, Program
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
+from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
@@ -89,6 +90,13 @@ class ForkedProcess:
 _servers: dict[bool, tuple[object, ForkServer]] = {}
 
 
+def are_built_in(specs: Sequence[str]) -> bool:
+    """Return whether all these strategies and plugins ship with swarmlab."""
+    shipped = load_installed(shipped=True)
+    names = {*shipped.strategies, *shipped.plugins}
+    return all(spec in names and not may_be_replaced(spec, shipped) for spec in specs)
+
+
 @contextmanager
 def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checkout | None = None) -> Iterator[Catalog]:
     """Yield the catalog for these strategies and plugins. The process that some of them need ends with the context.
@@ -96,10 +104,8 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checko
     Raises:
         Unsupported: The process cannot be confined on this system, but `limits` demands it.
     """
-    shipped = load_installed(shipped=True)
-    names = {*shipped.strategies, *shipped.plugins}
-    if all(spec in names and not may_be_replaced(spec, shipped) for spec in specs):
-        yield shipped
+    if are_built_in(specs):
+        yield load_installed(shipped=True)
         return
     if limits.in_process:
         assert not limits.confined, "only another process can be confined"
@@ -114,12 +120,16 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checko
         directory=str(Path.cwd()), memory=limits.memory, files=files if limits.confined else None, checkout=checkout
     )
     words = (*PLUGIN_SERVER.words, *([msgspec.json.encode(checkout).decode()] if checkout else []))
+    sources = FROZEN_SOURCES.get()
+    if limits.confined:  # It must not read the neighbors of its files.
+        sources = {path: sources[path] for path in map(os.path.normpath, files) if path in sources}
     process = PluginProcess(
         lambda: api.Instant(time.monotonic_ns()),
         (lambda connection: ForkedProcess(fork_server(confined=limits.confined), request, connection))
         if sys.platform == "linux"  # A fork with numpy is not safe elsewhere.
         else Program(words).start,
         CallLimits(call=limits.decision, may_extend=not limits.confined, total=limits.run or None),
+        sources,
     )
     with closing(process):
         yield load_installed(process)

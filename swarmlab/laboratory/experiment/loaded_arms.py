@@ -15,10 +15,11 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
     list_own_placing_plugins,
     places_as,
 )
-from swarmlab.laboratory.experiment.run_host import open_host
+from swarmlab.laboratory.experiment.run_host import open_host, read_host_code
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run, name_arms
 from swarmlab.laboratory.traces.sources import open_machines
 from swarmlab.plugin import Catalog, Host, Strategy
+from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
 from swarmlab.plugin.hosting.hook_implementations import is_site_model
 from swarmlab.plugin.hosting.loading import is_file, load_installed, load_plugin, queue_specs, to_plugin_name
 from swarmlab.plugin.hosting.processes.checkout import Checkout
@@ -55,6 +56,8 @@ class LoadedArm(NamedTuple):
     measures: Mapping[str, Mapping[str, str]] = {}
     #: {file of a strategy: its `name`}, unless it is that of an installed one, from which it may derive.
     names: Mapping[str, str] = {}
+    #: The result of `read_code`.
+    sources: Mapping[str, bytes] = {}
 
     @property
     def checkout(self) -> Checkout | None:
@@ -79,11 +82,14 @@ def load_arms(
     `versions` has the commit of each `ref`.
     """
     loaded, moving_plugins, declared = list[LoadedArm](), set[str](), dict[str, str]()
+    sources: dict[str, bytes] = {}
     for arm in arms:
         if arm.cluster:
             open_machines(to_first_instance(arm.cluster))
-        one = _load_arm(_without_other_queues(arm, arms, common), limits, catalog, versions.get(arm.ref))
+        with use_frozen_sources(sources):  # Arms that share a file get the same version.
+            one = _load_arm(_without_other_queues(arm, arms, common), limits, catalog, versions.get(arm.ref))
         loaded.append(one)
+        sources.update(one.sources)
         declared.update(one.names)
         if not one.checkout:
             moving_plugins.update(one.moving_plugins)
@@ -122,7 +128,7 @@ def _load_arm(arm: Arm, limits: CandidateLimits, catalog: Catalog | None, versio
         if version.has_swarmlab:
             return _load_foreign_arm(arm, run)._replace(version=version)
     with open_host(run, own=catalog) as host:
-        return read_arm(arm, run, host)._replace(version=version)
+        return read_arm(arm, run, host)._replace(version=version, sources=read_host_code(run, host))
 
 
 def read_arm(arm: Arm, run: Run, host: Host) -> LoadedArm:

@@ -55,6 +55,8 @@ _TABLES: tuple[tuple[str, str, Any], ...] = (
 )
 #: {file: the columns that it has in the results of each version}
 RUN_COLUMNS = {file: [name for name in row._fields if name not in row._field_defaults] for _, file, row in _TABLES}
+#: All files that `save` writes or removes.
+RUN_FILES = (MANIFEST, METRICS, SERIES, HEAT, DECISIONS, f"{DECISIONS}.gz", *RUN_COLUMNS)
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -212,14 +214,7 @@ def _versions() -> Iterable[tuple[str, str]]:
 
 def _inputs(run: Run) -> dict[str, str]:
     """Return {file: hash} for all files of the run: traces, scenarios, strategies, plugins, their neighbours."""
-    # A name such as "spread" is not a file, even if a directory has the same name.
-    paths = [Path(split_spec(spec)[0]) for spec in (*run.strategies, run.queue, *run.plugins) if is_file(spec)]
-    code = [
-        str(path.parent / file.relative_to(path.absolute().parent))
-        for path in paths
-        for file in read_sources(str(path))
-    ]
-    words = [*re.split(r"\s*\|\s*|\s+\+\s+", f"{run.workload} + {run.cluster}"), *code]
+    words = re.split(r"\s*\|\s*|\s+\+\s+", f"{run.workload} + {run.cluster}")
     found: dict[str, str] = {}
     for word in words:
         # FORMAT:PATH, PATH:CLASS, or a path.
@@ -229,6 +224,12 @@ def _inputs(run: Run) -> dict[str, str]:
                     with file.open("rb") as opened:
                         found[str(file)] = hashlib.file_digest(opened, "sha256").hexdigest()
                 break
+    # A name such as "spread" is not a file, even if a directory has the same name.
+    for spec in filter(is_file, (*run.strategies, run.queue, *run.plugins)):
+        folder = Path(path := split_spec(spec)[0]).parent
+        for file, source in read_sources(path).items():
+            name = os.path.normpath(folder / os.path.relpath(file, folder))
+            found[name] = hashlib.sha256(source).hexdigest()
     return found
 
 

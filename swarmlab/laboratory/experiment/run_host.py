@@ -15,11 +15,24 @@ from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host, Strategy, with_default_plugins
+from swarmlab.plugin.hosting.frozen_code import read_code
 from swarmlab.plugin.hosting.loading import (
     Catalog,
     queue_specs,
     with_offers,
 )
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+
+
+def list_specs(run: Run) -> list[str]:
+    """Return the names and files of the strategies, the plugins and the queue that decide in a run."""
+    return [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
+
+
+def read_host_code(run: Run, host: Host) -> dict[str, bytes]:
+    """Return `read_code` for the host of a run. Only its plugin process has the paths that its code has added."""
+    loader = host.registry.catalog.loader
+    return loader.read_code(list_specs(run)) if isinstance(loader, PluginProcess) else read_code(list_specs(run))
 
 
 @contextmanager
@@ -27,8 +40,7 @@ def open_host(
     run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
 ) -> Iterator[Host]:
     """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
-    specs = [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
-    with open_catalog(specs, run.limits, run.checkout) as catalog, ExitStack() as copies:
+    with open_catalog(list_specs(run), run.limits, run.checkout) as catalog, ExitStack() as copies:
         if queue is not None:
             catalog = with_offers(catalog, Catalog(plugins=dict.fromkeys(queue_specs(run.queue), (queue, ""))))
         if own is not None:

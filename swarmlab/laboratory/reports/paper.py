@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import fmean
+from tempfile import TemporaryFile
 from typing import NamedTuple
 
 from swarmlab import api
@@ -61,16 +62,21 @@ class _PaperRow(NamedTuple):
         return " ".join(str(low) if low == high else f"{low}-{high}" for low, high in zip(*ends, strict=True))
 
 
-def prepare_directory(directory: Path) -> None:
-    """Create the directory. Raises Unsupported without matplotlib, and StateError if it has a table of the user's."""
+def prepare_directory(directory: Path) -> list[Path]:
+    """Create the directory, and return the paths of its tables.
+
+    Raises Unsupported without matplotlib, and StateError if it has a table of the user's.
+    """
     plots.require_matplotlib()
     try:
         directory.mkdir(parents=True, exist_ok=True)
+        TemporaryFile(dir=directory).close()
         for name, beginning in _BEGINNINGS.items():
             if (path := directory / name).exists() and not path.read_bytes().startswith(beginning.encode()):
                 raise api.StateError(f"--paper: swarmlab has not written {path}, wanted: another directory")
     except OSError as error:
-        raise api.StateError(f"--paper: {error.filename}: {error.strerror}, wanted: a writable directory") from error
+        raise api.StateError(f"--paper: {directory}: {error.strerror}, wanted: a writable directory") from error
+    return [directory / name for name in _BEGINNINGS]
 
 
 def write_paper(

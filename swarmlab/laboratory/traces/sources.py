@@ -16,6 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.laboratory.traces.dependencies import join_jobs
 from swarmlab.laboratory.traces.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generators import GENERATORS
@@ -364,6 +365,8 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
     from swarmlab.laboratory.traces.formats.detection import USAGE, read_file, read_format_settings
 
     name, path, settings = _locate(text)
+    if path.is_file():
+        report_read(path)
     if name == USAGE:
         from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from swarmlab import api
+from swarmlab.formats.notation.file_reads import report_read
 
 #: {first bytes: function that opens the compressed stream}
 _COMPRESSED: dict[bytes, Callable[[Any], Any]] = {
@@ -54,6 +55,8 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     """
     if not path.is_file():
         raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else 'no such file'}")
+    if most < 0:
+        report_read(path)
     try:
         with open_content(path) as file:
             data = file.read(most)
@@ -77,6 +80,7 @@ def open_lines(path: Path) -> Iterator[str]:
     Raises:
         InvalidSpec: The file is truncated, or in another encoding than UTF-8 and UTF-16.
     """
+    report_read(path)
     with open_content(path) as file:
         encoding = _encoding(file.read(200))
         file.seek(0)

@@ -13,10 +13,11 @@ import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from difflib import get_close_matches
 from itertools import takewhile
 from pathlib import Path
-from types import ModuleType
+from types import MappingProxyType, ModuleType
 from typing import Any
 
 import msgspec
@@ -31,6 +32,8 @@ _IMPORTS: dict[Path, "FileImport"] = {}
 _PINNED: dict[Path, dict[str, bytes]] = {}
 #: {absolute path: (its module, the load that has executed it)} for the files that are loaded together.
 _shared: dict[Path, tuple[ModuleType, "FileImport"]] = {}
+#: {absolute path: the content that it has for all imports}, during an experiment.
+FROZEN_SOURCES = ContextVar[Mapping[str, bytes]]("frozen sources", default=MappingProxyType({}))
 _PREFIX = "swarmlab_file_"
 #: The first word of a string, such as the package in `files("pricing.data")`.
 _RESOURCE_HOME = re.compile(rb"""["'](\w+)["'.]""")
@@ -118,7 +121,7 @@ class FileImport:
                 tree = ast.parse(self._read(file))
             except (OSError, SyntaxError, ValueError):
                 continue  # Its import reports the error, if it is ever imported.
-            for name, level in _list_imports(tree):
+            for name, level in list_imports(tree):
                 imports.append((name, level - len(Path(file).parts) if level else None))
                 parts = (self._resolve(name, Path(file).parent.parts, level) or "").split(".")
                 found = (self._find(".".join(parts[: end + 1])) for end in range(len(parts)))
@@ -195,7 +198,7 @@ class FileImport:
             return ""
         base, folder = name.replace(".", "/"), self._folder
         files = (f"{base}/{INIT}", f"{base}.py")
-        found = [one for one in files if one in self.sources] or [one for one in files if (folder / one).is_file()]
+        found = [one for one in files if one in self.sources] or [one for one in files if _has_source(folder / one)]
         if not found and (folder / base).is_dir() and any((folder / base).rglob("*.py")):
             self.sources[files[0]] = b""  # A package needs no such file.
             return files[0]
@@ -203,7 +206,7 @@ class FileImport:
 
     def _read(self, file: str) -> bytes:
         if file not in self.sources:
-            self.sources[file] = (self._folder / file).read_bytes()
+            self.sources[file] = read_source(self._folder / file)
         return self.sources[file]
 
     def _load(self, name: str) -> ModuleType:
@@ -256,7 +259,17 @@ class FileImport:
         return module
 
 
-def _list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
+def read_source(file: Path) -> bytes:
+    """Return the frozen content of a file, or else its present one. Raises OSError."""
+    source = FROZEN_SOURCES.get().get(os.path.abspath(file))  # noqa: PTH100 - a link may get another target
+    return file.read_bytes() if source is None else source
+
+
+def _has_source(file: Path) -> bool:
+    return os.path.abspath(file) in FROZEN_SOURCES.get() or file.is_file()  # noqa: PTH100
+
+
+def list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
     """Yield the dotted name and the level of all that the code imports, also in functions."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
@@ -313,7 +326,7 @@ def suggest_files(path: str) -> str:
 def import_file(path: str) -> ModuleType:
     """Import a file and return its module. Raises PluginError."""
     file = Path(path)
-    if not file.is_file():
+    if not _has_source(file):
         folder = file.parent
         if file.name == INIT and folder.is_dir():
             raise PluginError(str(folder), "", f"is no package; add an {INIT}{suggest_files(path)}")

@@ -10,13 +10,15 @@ from typing import Any
 
 import pytest
 
-#: Each run leaves a file with the pid of its Ray node, and waits until NODES nodes have done so.
+#: Each run leaves a file with the pid of its Ray node, edits the code, and waits until NODES nodes have done so.
 STRATEGY = """
 import os, pathlib, time
 from swarmlab.plugin import Scores, Strategy
 
 if "RAY_RAYLET_PID" in os.environ:
     pathlib.Path("nodes", os.environ["RAY_RAYLET_PID"]).touch()
+    for file in "fullest.py", "shares.py":
+        pathlib.Path(file).write_text("raise SystemExit('edited')")
     while len(os.listdir("nodes")) < NODES:
         time.sleep(0.05)
 
@@ -25,7 +27,9 @@ class Fullest(Strategy):
     name = "fullest"
 
     def score(self, group, nodes, view):
-        return Scores(1 - nodes.cpu_free / nodes.cpu_total)
+        import shares
+
+        return Scores(shares.used(nodes))
 """
 AB = (
     "ab --candidate ./fullest.py:Fullest --cluster 3x4cpu/8GiB --workload poisson:rate=1/s,tasks=8,cpu=1 --seeds 4"
@@ -58,6 +62,7 @@ def two_nodes() -> Iterator[str]:
 def compare(*words: str, nodes: int = 0, **variables: str) -> dict[str, Any]:
     """Return the report of `ab` without its times. It runs in a separate process, because Ray changes its own."""
     Path("fullest.py").write_text(STRATEGY.replace("NODES", str(nodes)))
+    Path("shares.py").write_text("def used(nodes): return 1 - nodes.cpu_free / nodes.cpu_total")
     command = [sys.executable, "-m", "swarmlab", *AB.split(), *words]
     done = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

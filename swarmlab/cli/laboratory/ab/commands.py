@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,41 +22,83 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.baselines import worst_verdict
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
+from swarmlab.laboratory.ab.planning import Experiment
 from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
-from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
+from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.backends import create_backend
+from swarmlab.laboratory.experiment.output_paths import check_outputs
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
 from swarmlab.laboratory.reports.report_text import list_failures
+from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.versions import CodeVersion
     from swarmlab.laboratory.reports.run_series import RunSeries
 
 #: Flags that write a report to a file.
 FILES = ("markdown", "html", "junit", "json", "csv")
 
 
+class _Outputs(NamedTuple):
+    """Where the results go, apart from standard output."""
+
+    folder: TrialFolder | None
+    #: {one of `FILES`: its path}
+    files: Mapping[str, Path | None]
+    paper: Path | None
+    series_file: Path | None
+
+
 def ab(options: argparse.Namespace) -> int:
     """Run all arms on each workload; the exit code is the verdict."""
     workloads = swept_workloads(options)
-    plans, versions = create_plans(options, workloads)
+    experiment = create_plans(options, workloads)
+    names = tuple(one.name or plan.setting.workload for one, plan in zip(workloads, experiment.plans, strict=True))
+    outputs = _prepare_outputs(options, experiment, names)
+    with use_frozen_sources(experiment.snapshot.sources):
+        trials, reports = _run_trials(experiment, options, outputs.folder)
+        sweep = _report(names, trials, reports, outputs, options)
+    return _exit(sweep, report_only=bool(options.report_only or experiment.plans[0].missing))
+
+
+def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names: Sequence[str]) -> _Outputs:
+    """Create the directories, and raise the errors of all outputs before a long run."""
     directory = results_directory(options.results, TRIAL_COLUMNS)  # First, since reports may go there.
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
-    for name, path in files.items():
-        if directory and path and path.name in TRIAL_COLUMNS and path.parent.samefile(directory):
-            raise UsageError(f"--{name} {path}: --output writes that file, wanted: another name", "swarmlab ab")
-    paper = _prepare_paper(options.paper) if options.paper else None
-    series_file = output_file("--openmetrics", options.openmetrics)
+    paths = [(f"--{name}", path) for name, path in files.items() if path]
+    folder = paper = None
+    if directory:
+        for flag, path in paths:
+            if path.name in TRIAL_COLUMNS and path.parent.samefile(directory):
+                raise UsageError(f"{flag} {path}: --output writes that file, wanted: another name", "swarmlab ab")
+        folder = TrialFolder(directory, names, [arm.name for arm in experiment.plans[0].arms])
+        paths += [("--output", path) for path in folder.list_outputs()]
+    if options.paper:
+        from swarmlab.laboratory.reports.paper import prepare_directory
+
+        paper = Path(options.paper)
+        paths += [("--paper", path) for path in prepare_directory(paper)]
+    if series_file := output_file("--openmetrics", options.openmetrics):
+        paths.append(("--openmetrics", series_file))
     if options.grafana:
         prepare_folder()
-    names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
-    folder = TrialFolder(directory, names, [arm.name for arm in plans[0].arms]) if directory else None
-    trials, reports = _run_trials(plans, versions, options, folder)
+    check_outputs(paths, experiment.list_inputs)
+    return _Outputs(folder, files, paper, series_file)
+
+
+def _report(
+    names: tuple[str, ...],
+    trials: Sequence[Trial],
+    reports: Sequence[TrialReport],
+    outputs: _Outputs,
+    options: argparse.Namespace,
+) -> SweepReport:
+    """Write and print the results on the workloads with these names, and return them."""
+    folder, files, paper, series_file = outputs
     verdict = worst_verdict(report.verdict for report in reports)
     sweep = SweepReport(verdict=verdict, workloads=names[: len(reports)], reports=tuple(reports))
-    result = sweep if len(plans) > 1 else reports[0]
+    result = sweep if len(names) > 1 else reports[0]
     try:
         if folder is not None:
             folder.finish()
@@ -75,29 +117,21 @@ def ab(options: argparse.Namespace) -> int:
         if series is not None and options.grafana:
             store_run(series)
     finally:
-        if len(plans) > 1:
+        if len(names) > 1:
             print_sweep(sweep, options.output)
         else:
             print_report(reports[0], options.output)
     if series is not None and options.grafana:
         print_link(series, options.output)
     for name, report in zip(names, reports, strict=False):
-        where = f" on {name}" if len(plans) > 1 else ""
+        where = f" on {name}" if len(names) > 1 else ""
         for line in list_failures(report.for_readers(), where):
             print(f"Failed: {line}", file=sys.stderr)
     if advice := advise_on_estimates(
         [run for arms in _list_outcomes(trials) for own in arms.values() for run in own.values()]
     ):
         print_line(f"Note: {advice}", error=True)
-    return _exit(sweep, report_only=bool(options.report_only or plans[0].missing))
-
-
-def _prepare_paper(text: str) -> Path:
-    """Return the directory of --paper. Its errors come before a long run."""
-    from swarmlab.laboratory.reports.paper import prepare_directory
-
-    prepare_directory(directory := Path(text))
-    return directory
+    return sweep
 
 
 def _list_outcomes(trials: Sequence[Trial]) -> list[dict[str, dict[int, RunResult]]]:
@@ -105,14 +139,14 @@ def _list_outcomes(trials: Sequence[Trial]) -> list[dict[str, dict[int, RunResul
 
 
 def _run_trials(
-    plans: Sequence[TrialPlan],
-    versions: "Mapping[str, CodeVersion]",
+    experiment: Experiment,
     options: argparse.Namespace,
     folder: TrialFolder | None,
 ) -> tuple[list[Trial], list[TrialReport]]:
     """Run the plans one after the other, until Ctrl-C."""
     from swarmlab.cli.main import version
 
+    plans = experiment.plans
     trials, reports = list[Trial](), list[TrialReport]()
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     workloads = [plan.setting.workload for plan in plans]
@@ -121,7 +155,9 @@ def _run_trials(
     try:
         for place, plan in enumerate(plans):
             store = partial(folder.add, place) if folder else None
-            trials.append(Trial(plan, versions, samples=samples or bool(options.html), scene=scene, on_result=store))
+            trials.append(
+                Trial(plan, experiment.create_job, samples=samples or bool(options.html), scene=scene, on_result=store)
+            )
             title = " / ".join(arm.label for arm in plan.arms)[:40]
             with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
                 report = trials[-1].run(backend, progress)

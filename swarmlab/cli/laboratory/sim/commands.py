@@ -44,6 +44,7 @@ def run(options: argparse.Namespace) -> int:
     if options.start:
         _require_placement(runs[0])
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
+    _check_outputs(options, runs[0], directory)
     start, end_state = time.monotonic(), EndState(options.explain)
     with ExitStack() as stack:
         if directory is not None:
@@ -111,6 +112,23 @@ def _check_flags(options: argparse.Namespace) -> None:
         if not is_scenario(options.workload):
             remedy = "for a trace, use --output DIR and then 'sim show DIR --page'"
             raise UsageError(f"--page and --html need a scenario; {remedy}", "swarmlab sim run")
+
+
+def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | None) -> None:
+    from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
+    from swarmlab.laboratory.experiment.output_paths import check_outputs
+    from swarmlab.laboratory.experiment.results import RUN_FILES
+    from swarmlab.laboratory.experiment.run_host import list_specs
+    from swarmlab.plugin.hosting.frozen_code import read_code
+
+    def list_inputs() -> list[str]:
+        return [*read_inputs(InputSources.of(run)).files, *read_code(list_specs(run)), *run.parameters.values()]
+
+    files = {"--log": options.log, "--html": options.html, "--export": options.export and options.export[1]}
+    paths = [(flag, Path(file)) for flag, file in files.items() if file]
+    if directory:
+        paths += [("--output", directory / name) for name in RUN_FILES]
+    check_outputs(paths, list_inputs)
 
 
 def _require_placement(run: "Run") -> None:

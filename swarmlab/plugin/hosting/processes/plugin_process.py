@@ -4,6 +4,7 @@ import inspect
 import itertools
 import math
 import mmap
+import os
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -123,6 +124,7 @@ class PluginProcess:
         clock: Returns the current time.
         start: Starts a process.
         limits: Limits of calls that `run` does not make.
+        sources: As for `freeze_process`.
     """
 
     def __init__(
@@ -130,7 +132,9 @@ class PluginProcess:
         clock: Callable[[], api.Instant],
         start: StartProcess = PLUGIN_SERVER.start,
         limits: CallLimits | None = None,
+        sources: Mapping[str, bytes] | None = None,
     ) -> None:
+        self._sources = sources or {}
         self._clock = clock
         self._start = start
         self._limits = limits or CallLimits()
@@ -145,7 +149,7 @@ class PluginProcess:
 
     def __copy__(self) -> Self:
         """Return another process, for a host that decides apart from this one's."""
-        return type(self)(self._clock, self._start, self._limits)
+        return type(self)(self._clock, self._start, self._limits, self._sources)
 
     # The `DeadlineRunner` of a live host. Without it, `CallLimits` hold.
 
@@ -214,6 +218,11 @@ class PluginProcess:
     def is_strategy(self, spec: str) -> bool:
         found: bool = self._call_server("is_strategy", (spec,), spec, bool)
         return found
+
+    def read_code(self, specs: Sequence[str]) -> dict[str, bytes]:
+        """Return the result of the function `read_code` in the process, which has loaded them."""
+        found = self._call_server("read_code", (specs,), "plugins", dict[bytes, bytes])
+        return {os.fsdecode(path): source for path, source in found.items()}
 
     def _call_server(self, name: str, arguments: Sequence[Any], spec: str, result: Any) -> Any:
         return (_ACTIVE.get() or self)._guard(
@@ -303,7 +312,7 @@ class PluginProcess:
         if not connection.is_ready:
             began = self._clock()
             try:
-                connection.wait_until_ready()
+                connection.wait_until_ready(self._sources)
             except PluginError:
                 self.close()
                 raise
@@ -363,12 +372,14 @@ class _ProcessConnection(PluginConnection):
         #: End the process, whatever it does.
         self.close = self._process.end
 
-    def wait_until_ready(self) -> None:
-        """Wait until a new process answers. Raises PluginError if it does not."""
+    def wait_until_ready(self, sources: Mapping[str, bytes]) -> None:
+        """Wait until a new process answers, and send it the frozen sources. Raises PluginError."""
         seconds_left, started_by = self._time_left, time.monotonic() + START_SECONDS
         self._time_left = lambda: started_by - time.monotonic()
         try:
             self.call(SERVER, "hello", (), None)
+            if sources:
+                self.call(SERVER, "freeze", ({os.fsencode(path): code for path, code in sources.items()},), None)
         except (TimeoutError, EOFError, ConnectionError) as error:
             timed_out = isinstance(error, TimeoutError)
             why = f"no answer for {START_SECONDS:g} s" if timed_out else _describe_end(self.wait())

@@ -40,6 +40,7 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.file_import import forget_shared_modules, use_source
+from swarmlab.plugin.hosting.frozen_code import freeze_process, list_imported_modules, read_code
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
@@ -275,6 +276,14 @@ class PluginServer(PluginConnection):
 
     def hello(self) -> None:
         """Answer that the process is ready."""
+
+    def freeze(self, sources: Mapping[bytes, bytes]) -> None:
+        """Call `freeze_process`. Paths are bytes, since they need not be UTF-8."""
+        freeze_process({os.fsdecode(path): source for path, source in sources.items()})
+
+    def read_code(self, specs: tuple[str, ...]) -> dict[bytes, bytes]:
+        sources = read_code(specs, list_imported_modules().values())
+        return {os.fsencode(path): source for path, source in sources.items()}
 
     def describe_strategy(self, spec: str, source: bytes) -> LoadedStrategy:
         """Load the strategy class of `spec`, as `load_strategy_class`. `source`: instead of the present file."""

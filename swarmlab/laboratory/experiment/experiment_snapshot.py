@@ -1,0 +1,39 @@
+"""The code and the inputs of an experiment as they were at its start."""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from msgspec.structs import replace
+
+from swarmlab.laboratory.experiment.backends import RunJob
+from swarmlab.laboratory.experiment.fixed_inputs import FixedInputs, InputSources, read_inputs
+
+
+class ExperimentSnapshot:
+    """Gives each job the code and the inputs that it must run with.
+
+    Args:
+        code: {arm: result of `read_code`}
+        measuring: The arms whose plugins measure all others.
+    """
+
+    def __init__(self, code: Mapping[str, Mapping[str, bytes]], measuring: Collection[str] = ()) -> None:
+        self._code, self._measuring = code, measuring
+        self._inputs: dict[InputSources, FixedInputs] = {}
+        #: The code of all arms.
+        self.sources = self._join_code(code)
+
+    def attach(self, job: RunJob) -> RunJob:
+        """Return the job with its code and its inputs. These are read for the first job that has them."""
+        code, sources = self._join_code([job.arm, *self._measuring]), InputSources.of(job.run)
+        if job.python:  # Another installation reads the code from its files, which therefore must not change.
+            sources = sources._replace(files=(*sources.files, *code))
+        if sources not in self._inputs:
+            self._inputs[sources] = read_inputs(sources)
+        return replace(job, sources=code, inputs=self._inputs[sources])
+
+    def list_files(self) -> list[str]:
+        """Return the files of the code, and of the inputs so far."""
+        return [*self.sources, *(path for inputs in self._inputs.values() for path in inputs.files)]
+
+    def _join_code(self, arms: Iterable[str]) -> dict[str, bytes]:
+        return {path: source for arm in arms for path, source in self._code[arm].items()}
