@@ -2,8 +2,12 @@
 
 import os
 import sys
+import time
 
 from swarmlab.moved_modules import MovedModuleImporter
+
+#: A source file that has changed since then may differ from the code that runs.
+_IMPORTED_NS = time.time_ns()
 
 # First, since Python's own finder would load the modules of a moved package a second time.
 sys.meta_path.insert(0, MovedModuleImporter())

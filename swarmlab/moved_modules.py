@@ -25,6 +25,8 @@ MOVED = _within(
         # The paths of release 0.8.
         **_into("laboratory.experiment", "laboratory.ab", "instances"),
         **_into("laboratory.experiment.platforms", "laboratory.ab", "platform_choice"),
+        "studies.strategy_search.baseline_cache": "laboratory.experiment.run_store",
+        "strategy_search.baseline_cache": "laboratory.experiment.run_store",
         # The paths of release 0.7.
         **_within("scheduling.scheduler", {"data_returns": "refusals", "group_placer": "placer"}),
         **_within("scheduling.scheduler", {"predecessors": "claims", "replica_placer": "steps"}),

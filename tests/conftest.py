@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import sys
+import time
 from collections.abc import Generator
 from importlib.util import find_spec
 from pathlib import Path
@@ -29,6 +30,10 @@ os.environ["SWARMLAB_OVERLAY"] = "off"
 
 # Images are looked up only in the registries that tests start.
 os.environ["SWARMLAB_REGISTRIES"] = "127.0.0.1"
+
+# No test uses the user's cache. Those that reuse runs have the fixture `run_cache`, and all others simulate each run.
+os.environ["XDG_CACHE_HOME"] = str(Path(__file__).resolve().parent.parent / ".pytest_cache" / "home")
+os.environ["SWARMLAB_CACHE_SIZE"] = "0"
 
 # A shell that starts pytest in the background makes it ignore Ctrl-C. Every process of a test would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -82,6 +87,15 @@ def _no_solver_waits(request: pytest.FixtureRequest) -> None:
     solver = sys.modules.get("swarmlab_strategies.optimal.solver_process")
     if solver is not None and vars(request.module).keys() & {"children", "solver_process"}:
         solver.stop_idle_solvers()
+
+
+@pytest.fixture
+def run_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Turn on an empty cache of runs, and return its directory."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.delenv("SWARMLAB_CACHE_SIZE")
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", time.time_ns())  # The source may be edited during a long session.
+    return tmp_path / "cache" / "swarmlab" / "runs"
 
 
 @pytest.fixture

@@ -390,6 +390,11 @@ def add_skip_estimates(parser: Parser) -> None:
     parser.switch("--skip-estimates", "skip the compaction and inflation metrics, which are slow with plugins")
 
 
+def add_no_cache(parser: Parser) -> None:
+    """Add the flag that turns the cache of runs off."""
+    parser.switch("--no-cache", "neither read nor write the cache of finished runs")
+
+
 def add_move_time(parser: Parser) -> None:
     """Add `--move-time`."""
     parser.value("--move-time", "DURATION", "migration time, during which a task loads both nodes (default 0)", span)

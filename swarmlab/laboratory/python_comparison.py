@@ -4,8 +4,10 @@ import copy
 import inspect
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from contextlib import closing
+from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -14,20 +16,27 @@ from msgspec.structs import asdict, replace
 from swarmlab import api
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
-from swarmlab.laboratory.ab.planning import plan_experiment
+from swarmlab.laboratory.ab.planning import Experiment, plan_experiment
 from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.ab.trial_report import TrialReport
+from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
+from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.output_paths import check_outputs
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
+from swarmlab.laboratory.experiment.results import make_results_directory, require_own_tables
+from swarmlab.laboratory.experiment.run_host import list_specs
+from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import (
     Arm,
     EndlessPreemption,
     FailedRun,
+    Run,
     RunResult,
     advise_on_estimates,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.object_digests import hash_object
 from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
@@ -39,6 +48,7 @@ from swarmlab.plugin.hosting.python_arguments import (
     StrategyArgument,
     find_free_name,
     list_plugins,
+    to_path,
     to_plugin,
     to_queue,
     to_strategy,
@@ -64,9 +74,19 @@ class ComparisonResult:
     notes: tuple[str, ...]
     #: The last lines of the report of `ab`, which say how to deploy the winner.
     winner: tuple[str, ...] = ()
+    #: Number of reused runs. Their decision and run times in `rows` were measured at an earlier time.
+    reused: int = field(default=0, compare=False)
 
     def __repr__(self) -> str:
         return "\n".join([self.summary, *self.notes, f"verdict: {self.verdict}", *self.winner])
+
+
+class ComparisonInterrupted(KeyboardInterrupt):
+    """The user has interrupted `compare`. `result` covers the finished seeds."""
+
+    def __init__(self, result: ComparisonResult) -> None:
+        super().__init__("the A/B test was interrupted; the attribute `result` covers the finished seeds")
+        self.result = result
 
 
 def compare(
@@ -102,20 +122,27 @@ def compare(
     warmup: str = "0",
     horizon: str = "0",
     skip_estimates: bool = False,
+    output: PathArgument | None = None,
+    resume: bool = False,
+    cache: bool = True,
 ) -> ComparisonResult:
     """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are fractions, such as 0.95.
 
     Strategies, plugins and queues are as for `run_workload`, except that each run gets its own copy of an instance.
     `baseline=None` selects the platform's scheduler, as `ab` does without `--baseline`.
+    `cache=False` is `--no-cache`.
 
     Raises:
         NotFound: A file does not exist.
         InvalidSpec: An argument is invalid, or there is nothing to compare.
         PluginError: A strategy or plugin is invalid, or has raised an exception, which is the cause of this one.
+        KeyboardInterrupt: You have interrupted it. The attribute `result` covers the finished seeds.
     """
     _check_numbers(seeds, windows, floor, confidence)
     if baseline in ([], ()):
         raise api.InvalidSpec("baseline is an empty list, wanted: at least one strategy")
+    if resume and not output:
+        raise api.InvalidSpec("resume is set without output, wanted: output=DIR, which stores the runs")
     own = _OwnCode()
     shared = Arm(
         strategy="",
@@ -153,16 +180,42 @@ def compare(
     [plan] = experiment.plans
     if baseline == "spread" and plan.setting.platform == KUBE.name:
         plan = replace(plan, notes=(*plan.notes, "The baseline is spread; baseline=None compares with kube-scheduler"))
-    trial = Trial(plan, experiment.create_job, own_chance=own.chance)
+    reuse = ReuseSettings(_LOG.warning, cache, to_path(output, "output") if output else None, resume)
     with use_frozen_sources(experiment.snapshot.sources):
-        report = with_advice(trial.run(SerialBackend(partial(_run_job, own.catalog))), trial, own.catalog)
+        return _run_trial(experiment, plan, own, reuse)
+
+
+def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: ReuseSettings) -> ComparisonResult:
+    folder = _open_folder(reuse.directory, experiment, plan) if reuse.directory else None
+    objects = own.hash_objects() if folder else []
+
+    def create_job(arm: str, run: Run) -> RunJob:
+        used = {*list_specs(run), *run.measures}
+        return replace(
+            experiment.create_job(arm, run), objects=tuple(digest for name, digest in objects if name in used)
+        )
+
+    trial = Trial(plan, create_job, own_chance=own.chance, on_result=partial(folder.add, 0) if folder else None)
+    with closing(ReusingBackend(lambda: SerialBackend(partial(_run_job, own.catalog)), RunResult, reuse)) as backend:
+        report = trial.run(backend)
+    if folder:
+        folder.finish()
+    result = _to_result(with_advice(report, trial, own.catalog).for_readers(), backend.reused)
     if report.interrupted:
-        raise KeyboardInterrupt
-    if advice := advise_on_estimates(
-        [run for arm in plan.arms for run in trial.outcomes(arm.name).values()], "skip_estimates=True"
-    ):
+        raise ComparisonInterrupted(result)
+    runs = [run for arm in plan.arms for run in trial.outcomes(arm.name).values()]
+    if advice := advise_on_estimates(runs, "skip_estimates=True"):
         _LOG.warning(advice)
-    return _to_result(report.for_readers())
+    return result
+
+
+def _open_folder(directory: Path, experiment: Experiment, plan: TrialPlan) -> TrialFolder:
+    make_results_directory(directory)
+    require_own_tables(directory, TRIAL_COLUMNS)
+    folder = TrialFolder(directory, [plan.setting.workload], [arm.name for arm in plan.arms])
+    check_outputs([("output", path) for path in folder.list_outputs()], experiment.list_inputs)
+    folder.begin()
+    return folder
 
 
 def _check_numbers(seeds: int | None, windows: int | None, floor: float, confidence: float) -> None:
@@ -185,7 +238,7 @@ def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
         return error.to_failed_run()
 
 
-def _to_result(report: TrialReport) -> ComparisonResult:
+def _to_result(report: TrialReport, reused: int) -> ComparisonResult:
     lines = [report.replay.describe()] if report.replay else []
     lines += verdict_lines(report) + baseline_lines(report)
     failures = (f"{one.arm} failed at seed {one.seed}: {one.error}" for one in report.failures)
@@ -200,6 +253,7 @@ def _to_result(report: TrialReport) -> ComparisonResult:
         runs=[{"arm": run.arm, "seed": run.seed, **run.metrics} for run in report.runs],
         notes=(*failures, *reader_notes(report)),
         winner=tuple(filter(None, winner_lines(report))),
+        reused=reused,
     )
 
 
@@ -262,6 +316,10 @@ class _OwnCode:
         # Each host instantiates a class, so no state passes from one run to the next.
         self._plugins[name] = type(name, (), {"__new__": create}), ""
         return name.removeprefix(prefix)
+
+    def hash_objects(self) -> list[tuple[str, str]]:
+        """Return (name, hash) of each object."""
+        return [(name, hash_object(given)) for known in self._given.values() for name, given in known.items()]
 
     def _reserve(self, kind: str, wanted: str, given: object, installed: Collection[str]) -> str:
         known = self._given.setdefault(kind, {})

@@ -65,7 +65,7 @@ def find_chance_in_object(given: object) -> str:
         elif _module_of(one) != home:
             names.update(_module_of(one).split("."))
         elif inspect.isfunction(one):
-            names.update(used := list(_list_code_names(one.__code__)))
+            names.update(used := list(list_code_names(one.__code__)))
             pending += [one.__globals__.get(name) for name in used]
             pending += [*inspect.getclosurevars(one).nonlocals.values(), *(one.__defaults__ or ())]
         else:
@@ -77,8 +77,9 @@ def _module_of(given: object) -> str:
     return given.__name__ if inspect.ismodule(given) else str(getattr(given, "__module__", type(given).__module__))
 
 
-def _list_code_names(code: CodeType) -> Iterator[str]:
+def list_code_names(code: CodeType) -> Iterator[str]:
+    """Yield the global names and the attributes that code uses, also in its inner functions."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _list_code_names(constant)
+            yield from list_code_names(constant)

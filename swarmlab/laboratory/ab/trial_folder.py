@@ -3,6 +3,7 @@
 ARM/seed-N/   the result of a run, as `results.save` writes it; with several workloads, below workload-N/
 runs.csv      a row for each successful run: workload, arm, seed, folder
 jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
+.runs/        the same runs, from which --resume continues
 """
 
 import csv
@@ -36,7 +37,7 @@ class ArmRun(NamedTuple):
 
 
 class TrialFolder:
-    """Writes each run when it ends, so that the rows of all seeds need not fit in memory."""
+    """Writes each run when it ends, so that the rows of all seeds need not fit in memory, and a kill loses none."""
 
     def __init__(self, directory: Path, workloads: Sequence[str], arms: Sequence[str]) -> None:
         self._directory, self._workloads, self._arms = directory, workloads, arms
@@ -48,7 +49,7 @@ class TrialFolder:
 
     def list_outputs(self) -> list[Path]:
         """Return its tables, and the files of earlier runs that it may replace."""
-        files = [self._directory / name for name in TRIAL_COLUMNS]
+        files = [self._directory / name for name in (*TRIAL_COLUMNS, f".{RUNS}")]
         for workload, place in product(range(len(self._workloads)), range(len(self._arms))):
             earlier = (self._directory / self._to_folder(workload, place)).glob("seed-*/*")
             files += sorted(file for file in earlier if file.name in RUN_FILES)
@@ -61,16 +62,36 @@ class TrialFolder:
         """Write a run on the workload at this place. Raises StateError."""
         place, seed = self._arms.index(arm), result.run.seed
         folder = self._to_folder(workload, place) / f"seed-{seed}"
+        earlier = self._folders.pop((workload, place, seed), None)
+        if earlier or not self._folders:
+            self._write_runs()  # The table must not list a run while its files are being replaced.
         save(result, self._directory / folder)
         self._folders[workload, place, seed] = folder
+        self._write_runs()
+
+    def begin(self) -> None:
+        """Let `load_runs` open the directory before its first run. Raises StateError."""
+        if not (self._directory / RUNS).exists():
+            self._write_runs()
+
+    def _list_keys(self) -> dict[Path, tuple[str, str, int]]:
+        runs = sorted(self._folders.items())
+        return {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
+
+    def _write_runs(self) -> None:
+        draft = self._directory / f".{RUNS}"
+        try:
+            (self._directory / JOBS).unlink(missing_ok=True)
+            write_rows(draft, TRIAL_COLUMNS[RUNS], [(*key, str(folder)) for folder, key in self._list_keys().items()])
+            draft.replace(self._directory / RUNS)
+        except OSError as error:
+            raise api.StateError(f"{self._directory}: cannot write the results: {error}") from error
 
     def finish(self) -> None:
         """Write the tables of all runs. Raises StateError."""
-        directory, runs = self._directory, sorted(self._folders.items())
-        keys = {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
+        self._write_runs()
+        directory, keys = self._directory, self._list_keys()
         try:
-            write_rows(directory / RUNS, TRIAL_COLUMNS[RUNS], [(*key, str(folder)) for folder, key in keys.items()])
-            (directory / JOBS).unlink(missing_ok=True)
             if with_jobs := [folder for folder in keys if (directory / folder / JOBS).exists()]:
                 rows = (
                     (*keys[folder], *row) for folder in with_jobs for row in read_rows(directory / folder / JOBS)[1:]
@@ -82,6 +103,8 @@ class TrialFolder:
 
 def load_runs(directory: PathArgument) -> Iterator[ArmRun]:
     """Yield the runs that `swarmlab ab --output DIR` has written, one at a time, by workload, arm and seed.
+
+    After an interruption, these are the finished ones.
 
     Raises:
         NotFound: The directory has no comparison.

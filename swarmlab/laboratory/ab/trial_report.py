@@ -121,7 +121,7 @@ class SeedMetrics(api.Value, frozen=True, kw_only=True):
 class TrialReport(api.Value, frozen=True, kw_only=True):
     """Result of a comparison."""
 
-    internal_fields: ClassVar = ("coded_notes",)
+    internal_fields: ClassVar = ("coded_notes", "reused")
 
     plan: TrialPlan
     #: The worst of all candidates' verdicts.
@@ -135,6 +135,8 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     runs: tuple[SeedMetrics, ...] = ()
     #: Number of seeds that were run; after an interruption, those that all arms have finished.
     seeds: int
+    #: Number of runs that came from a store.
+    reused: int = 0
     #: Whether the user stopped it.
     interrupted: bool = False
     #: Notes of the runs, such as tasks that fit on no machine.

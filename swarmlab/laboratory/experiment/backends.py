@@ -153,6 +153,15 @@ def _prepare_process(progress: "Synchronized[float]") -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _ENDING_SIGNALS)
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+
+
+def _end_with_parent() -> None:
+    """End this process if the parent is killed. It would wait for its next job forever."""
+    parent = multiprocessing.parent_process()
+    assert parent is not None, "this is a process of a pool"
+    parent.join()
+    os._exit(1)
 
 
 class RunJob(api.Value, frozen=True, kw_only=True):
@@ -165,6 +174,8 @@ class RunJob(api.Value, frozen=True, kw_only=True):
     #: The user's code as from `read_code`, and the inputs, when the experiment began.
     sources: Mapping[str, bytes] = {}
     inputs: FixedInputs | None = None
+    #: Hashes of the strategies and plugins that are objects of the caller.
+    objects: tuple[str, ...] = ()
 
     @contextmanager
     def freeze(self) -> Iterator[None]:

@@ -38,7 +38,7 @@ class PairedRuns(Generic[R]):
     ) -> None:
         self._create_job = create_job
         self._trim = trim
-        #: {arm: {seed: result}}. A result that the caller adds, for example from a cache, replaces its run.
+        #: {arm: {seed: result}}
         self.results: dict[str, dict[int, R | FailedRun]] = {arm: {} for arm in arms}
         #: Arms that are too slow or too large, and so have no further runs.
         self.ended = set[str]()

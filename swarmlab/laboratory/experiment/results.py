@@ -124,7 +124,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
     """
     make_results_directory(directory)
     try:
-        versions = {"python": platform.python_version(), **dict(_versions())}
+        versions = {"python": platform.python_version(), **dict(list_versions())}
         manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
@@ -204,7 +204,8 @@ def _read_table(path: Path, row_type: Any) -> Any:
     return msgspec.convert(cells, tuple[row_type, ...], strict=False)
 
 
-def _versions() -> Iterable[tuple[str, str]]:
+def list_versions() -> Iterable[tuple[str, str]]:
+    """Yield each of `PACKAGES` with its version."""
     for package in PACKAGES:
         try:
             yield package, version(package)

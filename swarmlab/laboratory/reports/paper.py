@@ -24,7 +24,7 @@ from swarmlab.laboratory.reports.mean_charts import (
     line_chart,
 )
 from swarmlab.laboratory.reports.overview import choose_table_metrics
-from swarmlab.laboratory.reports.report_text import format_number
+from swarmlab.laboratory.reports.report_text import describe_reuse, format_number
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 
@@ -133,11 +133,27 @@ def _list_rows(
 def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str]) -> str:
     text, first = io.StringIO(), sweep.reports[0]
     names = [metric + suffix for metric in metrics for suffix in ("", "_margin")]
-    write_csv_rows(text, [("workload", "arm", "role", "verdict", *names, *_TIMES, "seeds", "version", "command")])
+    write_csv_rows(
+        text, [("workload", "arm", "role", "verdict", *names, *_TIMES, "seeds", "version", "command", "reused_runs")]
+    )
+    reused = {workload: report.reused for workload, report in zip(sweep.workloads, sweep.reports, strict=True)}
     for row in rows:
         head = row.workload, row.arm, "candidate" if row.verdict else "baseline", row.verdict
         numbers = [number for metric in metrics for number in row.means.get(metric, (None, None))[:2]]
-        write_csv_rows(text, [(*head, *numbers, *map(row.times.get, _TIMES), row.seeds, first.version, first.command)])
+        write_csv_rows(
+            text,
+            [
+                (
+                    *head,
+                    *numbers,
+                    *map(row.times.get, _TIMES),
+                    row.seeds,
+                    first.version,
+                    first.command,
+                    reused[row.workload],
+                )
+            ],
+        )
     return text.getvalue()
 
 
@@ -165,6 +181,8 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
         *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
         f"Seeds {', '.join(each) or 'none'}; swarmlab {first.version}.",
     ]
+    if reused := sum(report.reused for report in sweep.reports):
+        caption.append(describe_reuse(reused))
     lines = [
         f"% swarmlab {first.version}",
         *(f"% {line}" for line in first.command.splitlines()),

@@ -207,6 +207,8 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     ]
     if report.interrupted:
         found.append("The A/B test was interrupted: these are partial results.")
+    if report.reused and not is_short:
+        found.append(describe_reuse(report.reused))
     # Notes of the runs, such as tasks that fit on no machine.
     notes = _list_run_notes(report, explained)
     if is_short:
@@ -219,6 +221,11 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     if hidden := len(notes) - len(shown):
         found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} not shown.")
     return found
+
+
+def describe_reuse(count: int) -> str:
+    """Return the sentence for a table with decision times."""
+    return f"The decision and run times include {count_of(count, 'reused run')}, measured at an earlier time."
 
 
 def _list_run_notes(report: TrialReport, explained: Collection[str]) -> list[Note]:

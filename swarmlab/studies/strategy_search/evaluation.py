@@ -1,11 +1,11 @@
 """Evaluates a strategy in stages: its contract, a few seeds, all seeds."""
 
-from collections.abc import Callable, Iterator, Sequence
+import logging
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Literal
 
-import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -15,13 +15,16 @@ from swarmlab.laboratory.ab.metric_changes import WORSE
 from swarmlab.laboratory.ab.summary import describe_change
 from swarmlab.laboratory.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.laboratory.experiment.candidate_process import fork_server, open_catalog
+from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
 from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, hidden_prices, parse_measures
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.run_host import list_specs
+from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.loading import is_file, queue_specs, split_spec
-from swarmlab.studies.strategy_search.baseline_cache import BaselineCache
+from swarmlab.plugin.hosting.frozen_code import read_code, use_frozen_sources
+from swarmlab.plugin.hosting.loading import queue_specs
 from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD
 from swarmlab.studies.strategy_search.feedback import describe_runs
 from swarmlab.studies.strategy_search.held_out import part_of_workload, secret_seeds
@@ -41,6 +44,8 @@ FEW_SEEDS = 2
 HOPELESS = 0.35
 #: Lowest score of a metric that pays for the sizes of elastic jobs: a loss of about 2 %.
 _LOWEST_PRICE = 0.495
+
+_USUAL_REUSE = ReuseSettings(logging.getLogger(__name__).info)
 
 #: Stages: the contract, a few seeds, all seeds.
 CONTRACT, FEW, ALL = 1, 2, 3
@@ -95,6 +100,7 @@ def evaluate(
     held_out: bool = False,
     jobs: int = 1,
     progress: Callable[[float], None] | None = None,
+    reuse: ReuseSettings = _USUAL_REUSE,
 ) -> Evaluation:
     """Evaluate a candidate. It ends early if the candidate is invalid or hopeless.
 
@@ -105,6 +111,7 @@ def evaluate(
         held_out: Use the seeds and the part of the workload that other evaluations never use.
         jobs: Number of processes.
         progress: Called with the completed share of the runs, first when their processes have started.
+        reuse: Where the baseline's runs are stored. They are confined, and so read no data that their key lacks.
 
     Raises:
         InvalidSpec: The workload, the cluster or a metric is invalid, or the baseline failed.
@@ -120,7 +127,11 @@ def evaluate(
         what = "ends all jobs" if candidate.queue else "places tasks validly"
         return Evaluation(feedback=notes or (f"It {what} on small clusters.",))
     count = min(jobs, 2 * task.seeds)
-    backend = ProcessPoolBackend(run_judged, count) if jobs > 1 else SerialBackend(run_judged)
+
+    def create_backend() -> Backend[JudgedRun]:
+        return ProcessPoolBackend(run_judged, count) if jobs > 1 else SerialBackend(run_judged)
+
+    backend = ReusingBackend(create_backend, JudgedRun, reuse, "evaluate", lambda job: job.arm == _BASELINE)
     with closing(backend):
         if progress is not None:
             progress(0.0)
@@ -149,7 +160,7 @@ class Judge:
     def __init__(self, task: EvaluationTask, candidate: Arm, *, held_out: bool) -> None:
         self._task = task
         self._candidate = candidate
-        workload, contents = _select_workload(task, held_out=held_out)
+        workload = _select_workload(task, held_out=held_out)
         self._setting = Run(
             workload=workload,
             cluster=task.cluster,
@@ -162,7 +173,9 @@ class Judge:
         )
         self._same_tasks = is_recorded(workload)
         self._seeds = secret_seeds(task.seeds) if held_out else list(range(1, task.seeds + 1))
-        self._cache = BaselineCache([*contents, *_read_strategy(task.baseline)])
+        arms = {_BASELINE: task.baseline, _CANDIDATE: candidate}
+        code = {name: read_code(list_specs(arm.run(self._setting, 0))) for name, arm in arms.items()}
+        self._snapshot = ExperimentSnapshot(code)
         self._runs = PairedRuns[JudgedRun]((_BASELINE, _CANDIDATE), self._create_job)
 
     def check_contract(self) -> FailedRun | tuple[str, ...]:
@@ -171,7 +184,10 @@ class Judge:
 
         run = self._candidate.run(self._setting, 0)
         try:
-            with open_catalog([run.strategy, *queue_specs(run.queue)], run.limits) as catalog:
+            with (
+                use_frozen_sources(self._snapshot.sources),
+                open_catalog([run.strategy, *queue_specs(run.queue)], run.limits) as catalog,
+            ):
                 own = {name: value for name, value in run.parameters.items() if not run.queue or "." not in name}
                 results = conformance(run.strategy, (), own, cases=0, checks=tuple(_CHECKS), catalog=catalog).results
                 if run.queue:
@@ -194,14 +210,11 @@ class Judge:
     ) -> Evaluation:
         """Run the first `seeds` seeds, except those that have results, and score all of them."""
         chosen = self._seeds[:seeds]
-        self._load_baseline(chosen)
         for job, result in self._runs.run(chosen, backend):
             if isinstance(result, FailedRun):
                 if job.arm == _BASELINE or result.hopeless:
                     raise api.InvalidSpec(result.error)
                 return failed(result, stage)
-            if job.arm == _BASELINE:
-                self._cache.store(self._create_job(_BASELINE, job.run.seed).run, result)
             if progress is not None:
                 progress(len(self._runs.results[_CANDIDATE]) / len(self._seeds))
         pairs = self._runs.pairs(_BASELINE, _CANDIDATE)
@@ -217,16 +230,9 @@ class Judge:
             feedback = (*objections, *feedback)
         return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
-    def _load_baseline(self, seeds: Sequence[int]) -> None:
-        """Add the baseline's results that the cache has, so that these seeds run only for the candidate."""
-        results = self._runs.results[_BASELINE]
-        for seed in seeds:
-            if seed not in results and (stored := self._cache.load(self._create_job(_BASELINE, seed).run)) is not None:
-                results[seed] = stored
-
     def _create_job(self, arm: str, seed: int) -> RunJob:
         settings = self._task.baseline if arm == _BASELINE else self._candidate
-        return RunJob(arm=arm, run=settings.run(self._setting, seed))
+        return self._snapshot.attach(RunJob(arm=arm, run=settings.run(self._setting, seed)))
 
 
 def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore, list[str]]:
@@ -275,34 +281,17 @@ def failed(run: FailedRun, stage: int) -> Evaluation:
     return Evaluation(status=status, stage=stage, feedback=(run.error,))
 
 
-def _select_workload(task: EvaluationTask, *, held_out: bool) -> tuple[str, list[bytes]]:
-    """Return the workload to run, and the contents of the files that workload and cluster name.
+def _select_workload(task: EvaluationTask, *, held_out: bool) -> str:
+    """Return the workload to run.
 
     Without an own workload for it, the later half of a trace is held out.
     """
     text = task.held_out_workload if held_out and task.held_out_workload else task.workload
-    contents = [msgspec.json.encode(open_cluster(task.cluster)[:2])] if task.cluster else []
+    if task.cluster:
+        open_cluster(task.cluster)  # Raises its error before any run.
     if is_scenario(text):
-        return text, [*contents, _read_file(text)]
+        if not Path(text).is_file():
+            raise api.NotFound(f"{text}: no such file")
+        return text
     trace = open_trace(text, cluster=task.cluster)
-    if "file" in trace.about:
-        contents.append(msgspec.json.encode((trace.kinds, trace.machines, trace.events)))
-        contents += [column.tobytes() for column in (trace.at, trace.kind, trace.lifetime, trace.batch)]
-        contents += [msgspec.json.encode(trace.jobs), trace.job.tobytes()] if trace.jobs else []
-        if usage := trace.usage:
-            contents += [column.tobytes() for column in (trace.curve, usage.at, usage.curve, usage.amounts)]
-    return text if task.held_out_workload else part_of_workload(text, trace, held_out=held_out), contents
-
-
-def _read_strategy(arm: Arm) -> Iterator[bytes]:
-    """Yield the files of strategy and queue, and their neighbours. Installed ones are a part of the code."""
-    for spec in filter(is_file, (arm.strategy, arm.queue)):
-        for path in sorted(Path(split_spec(spec)[0]).parent.glob("*.py")):
-            yield path.read_bytes()
-
-
-def _read_file(path: str) -> bytes:
-    try:
-        return Path(path).read_bytes()
-    except OSError as error:
-        raise api.NotFound(f"{path}: {error.strerror}") from error
+    return text if task.held_out_workload else part_of_workload(text, trace, held_out=held_out)

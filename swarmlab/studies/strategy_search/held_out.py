@@ -4,10 +4,11 @@ import hmac
 import os
 import secrets
 from contextlib import suppress
+from pathlib import Path
 
 from swarmlab import api
+from swarmlab.edges.directories import create_directory, find_cache
 from swarmlab.laboratory.traces import Trace
-from swarmlab.studies.strategy_search.baseline_cache import private_folder
 
 _KEY_BYTES = 32
 #: Seeds are numbers of so many bits: too many to try.
@@ -20,7 +21,7 @@ def secret_seeds(count: int) -> list[int]:
     Raises:
         StateError: The key is damaged, or cannot be created.
     """
-    path = private_folder() / "held-out.key"
+    path = _create_private_folder() / "held-out.key"
     with suppress(FileExistsError), os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(secrets.token_bytes(_KEY_BYTES))
     key = path.read_bytes()
@@ -28,6 +29,22 @@ def secret_seeds(count: int) -> list[int]:
         raise api.StateError(f"{path} has {len(key)} bytes, wanted: {_KEY_BYTES}; remove it to create another key")
     digests = (hmac.digest(key, f"seed {number}".encode(), "sha256") for number in range(count))
     return [int.from_bytes(digest[:8]) >> (64 - _SEED_BITS) for digest in digests]
+
+
+def _create_private_folder() -> Path:
+    """Return the referee's folder in the user's cache directory. Only the user can open it.
+
+    Raises:
+        StateError: It cannot be created.
+    """
+    folder = find_cache() / "referee"
+    try:
+        create_directory(folder)
+        if folder.stat().st_mode & 0o077:
+            folder.chmod(0o700)
+    except OSError as error:
+        raise api.StateError(f"{folder}: {error.strerror}, wanted: a directory that only you can open") from error
+    return folder
 
 
 def part_of_workload(text: str, trace: Trace, *, held_out: bool) -> str:

@@ -33,7 +33,7 @@ class Fullest(Strategy):
 """
 AB = (
     "ab --candidate ./fullest.py:Fullest --cluster 3x4cpu/8GiB --workload poisson:rate=1/s,tasks=8,cpu=1 --seeds 4"
-    " --baseline spread --baseline round-robin --report-only --json report.json"
+    " --baseline spread --baseline round-robin --no-cache --report-only --json report.json"
 )
 
 

@@ -36,7 +36,7 @@ def cache(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         folder = tmp_path_factory.mktemp("cache")
         patch.setenv("XDG_CACHE_HOME", str(folder))
-        yield folder / "swarmlab" / "referee"
+        yield folder
 
 
 @pytest.fixture
@@ -52,23 +52,26 @@ def evaluate(tmp_path):
     return run
 
 
-def test_score_and_cache(evaluate, cache):
+def test_score_and_cache(evaluate, run_cache):
     """The second evaluation reads the baseline's runs from files, unless they are damaged."""
     code, first = evaluate("--seeds", "2")
     assert (code, first["status"]) == (Exit.OK, "ok")
     assert first["combined_score"] == pytest.approx(sum(first["parts"].values()) / len(first["parts"]))
-    files = sorted((cache / "baselines").iterdir())
-    assert [file.stat().st_mode & 0o777 for file in (cache, cache / "baselines", *files)] == [
+    files = sorted(run_cache.iterdir())
+    assert [file.stat().st_mode & 0o777 for file in (run_cache.parent, run_cache, *files)] == [
         0o700,
         0o700,
         0o600,
         0o600,
     ]
-    before = [file.stat().st_mtime_ns for file in files]
+    before = [file.stat().st_ino for file in files]
     files[0].write_bytes(files[0].read_bytes()[:-9] + b"0" * 9)
     assert evaluate("--seeds", "2") == (code, first)
-    changed = [file.stat().st_mtime_ns != mtime for file, mtime in zip(files, before, strict=True)]
+    changed = [file.stat().st_ino != inode for file, inode in zip(files, before, strict=True)]
     assert changed == [True, False]
+    files[0].unlink()
+    assert evaluate("--seeds", "2", "--no-cache") == (code, first)
+    assert not files[0].exists()
 
 
 def test_recorded_tasks_give_no_interval(tmp_path):
@@ -192,12 +195,11 @@ def test_sizes_and_cancellations_buy_no_score(tmp_path, columns, rows, objection
     assert result.feedback[0].startswith(objection)
 
 
-def test_other_usage_does_not_read_the_cached_baseline(tmp_path, cache):
+def test_other_usage_does_not_read_the_cached_baseline(tmp_path, run_cache):
     (trace := tmp_path / "trace").mkdir()
     (trace / "tasks.csv").write_text("arrival,service,cpus\n0,web,1\n")
     flags = "--workload", str(trace), "--cluster", "2x4cpu/8GiB", "--seeds", "1", "--jobs", "1"
-    before = set(cache.glob("baselines/*"))
     for cpus in (1, 2):
         (trace / "usage.csv").write_text(f"at,service,cpus\n0,web,{cpus}\n60,web,1\n")
         run_command(["evaluate", "binpack", *flags])
-        assert len(set(cache.glob("baselines/*")) - before) == cpus
+        assert len(list(run_cache.iterdir())) == cpus

@@ -10,6 +10,7 @@ from swarmlab.cli.parser import (
     Parser,
     add_limits,
     add_move_time,
+    add_no_cache,
     add_output,
     add_platform,
     add_preemption_cost,
@@ -148,6 +149,8 @@ def ab_arguments(parser: Parser) -> None:
         help="save the results of each arm and seed in this directory, with one row per job; a format name acts as -o",
     )
     parser.set_defaults(results=None)
+    parser.switch("--resume", "reuse the finished runs in the directory of --output, including those of your own code")
+    add_no_cache(parser)
     parser.switch("-q, --quiet", "suppress progress output")
     add_output(parser, flag="--format")
     parser.checks.append(_check)
@@ -170,6 +173,8 @@ def _check(options: argparse.Namespace) -> None:
     for way in ("queue", "cluster", "rebalance"):
         if all(getattr(options, f"{arm}{way}") for arm in ("", "baseline_", "candidate_")):
             raise UsageError(f"--{way} has no effect beside --baseline-{way} and --candidate-{way}", "swarmlab ab")
+    if options.resume and not options.results:
+        raise UsageError("--resume needs --output DIR, which stores the runs", "swarmlab ab")
     if options.allow_new and not options.baseline_ref:
         raise UsageError("--allow-new needs --baseline-ref", "swarmlab ab")
     if options.accept_metrics and not options.baseline_ref:

@@ -4,6 +4,7 @@ import argparse
 import json
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -29,6 +30,7 @@ from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.backends import create_backend
 from swarmlab.laboratory.experiment.output_paths import check_outputs
+from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
 from swarmlab.laboratory.reports.report_text import list_failures
 from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
@@ -84,6 +86,8 @@ def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names:
     if options.grafana:
         prepare_folder()
     check_outputs(paths, experiment.list_inputs)
+    if folder:
+        folder.begin()
     return _Outputs(folder, files, paper, series_file)
 
 
@@ -151,8 +155,10 @@ def _run_trials(
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     workloads = [plan.setting.workload for plan in plans]
     most_runs = max(plan.seeds * len(plan.arms) for plan in plans)
-    backend = create_backend(options.backend or "local", options.jobs, workloads, most_runs)
-    try:
+    directory, executor = Path(options.results) if options.results else None, options.backend or "local"
+    reuse = ReuseSettings(partial(print_line, error=True), not options.no_cache, directory, bool(options.resume))
+    create = partial(create_backend, executor, options.jobs, workloads, most_runs)
+    with closing(ReusingBackend(create, RunResult, reuse, executor)) as backend:
         for place, plan in enumerate(plans):
             store = partial(folder.add, place) if folder else None
             trials.append(
@@ -161,11 +167,10 @@ def _run_trials(
             title = " / ".join(arm.label for arm in plan.arms)[:40]
             with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
                 report = trials[-1].run(backend, progress)
+            report = replace(report, reused=backend.reused - sum(earlier.reused for earlier in reports))
             reports.append(replace(with_advice(report, trials[-1]), command=options.line, version=version()))
             if reports[-1].interrupted:
                 break
-    finally:
-        backend.close()
     return trials, reports
 
 

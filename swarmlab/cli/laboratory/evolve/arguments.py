@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import Parser, add_preemption_cost, add_results
+from swarmlab.cli.parser import Parser, add_no_cache, add_preemption_cost, add_results
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import memory, positive, span, whole_number
 
@@ -31,6 +31,7 @@ def evaluate_arguments(parser: Parser) -> None:
     parser.value("--stage", STAGES, "last stage to run: 1 conformance checks, 2 a few seeds, 3 all seeds (default 3)")
     parser.switch("--held-out", "use the held-out seeds and workload (the test set), for a final check")
     parser.value("--jobs", "N", "number of parallel processes (default: one per CPU)", positive)
+    add_no_cache(parser)
     add_results(parser)
 
 

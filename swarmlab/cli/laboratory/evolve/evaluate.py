@@ -1,6 +1,7 @@
 """`evaluate`: scores a strategy or a queue against a baseline."""
 
 import argparse
+from functools import partial
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
@@ -9,6 +10,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.framework.process.resources import count_processors
 from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.run_reuse import ReuseSettings
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
 from swarmlab.laboratory.reports.report_text import format_number
 from swarmlab.studies.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
@@ -38,6 +40,7 @@ def evaluate(options: argparse.Namespace) -> int:
             held_out=bool(options.held_out),
             jobs=options.jobs or count_processors(),
             progress=progress,
+            reuse=ReuseSettings(partial(print_line, error=True), uses_cache=not options.no_cache),
         )
     name = found.status if found.score is None else f"{found.score.combined:.6f}"
     if not show_data([name], document_of(found), options.output):

@@ -1,0 +1,70 @@
+"""The key under which a finished run is stored: a hash of all that decides its result."""
+
+import hashlib
+import os
+import platform
+import sys
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+
+import swarmlab
+from swarmlab.laboratory.experiment.backends import RunJob
+from swarmlab.laboratory.experiment.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.results import list_versions
+from swarmlab.laboratory.experiment.run_host import list_specs
+from swarmlab.plugin.hosting.loading import SHIPPED
+
+#: Built-in plugins that write a file or read live samples.
+_WITH_EFFECTS = frozenset({"decisions", "usage_file", "usage_prometheus"})
+
+
+def to_key(job: RunJob, executor: str) -> str:
+    """Return the key; empty if the inputs are not fixed. `executor` names what runs the job, such as "ray"."""
+    if job.inputs is None or not job.inputs.content:
+        return ""
+    parts = (
+        job.run,
+        [*job.inputs.files.values(), job.inputs.content, job.inputs.remarks],
+        [hashlib.sha256(source).digest() for _, source in sorted(job.sources.items())],
+        job.objects,
+        executor,
+        _hash_installation(),
+    )
+    return hashlib.sha256(repr(parts).encode()).hexdigest()
+
+
+def is_self_contained(job: RunJob) -> bool:
+    """Return whether a job runs only built-in code, which reads nothing that its key lacks, and writes nothing."""
+    run = job.run
+    specs = [*list_specs(run), *run.measures, *run.baseline_measures]
+    return not job.python and _WITH_EFFECTS.isdisjoint(specs) and are_built_in(specs)
+
+
+def is_installation_unchanged() -> bool:
+    """Return whether swarmlab's files are still those that this process has imported, so that keys are true."""
+    try:
+        return all(os.stat(file).st_ctime_ns < swarmlab._IMPORTED_NS for file in _list_source_files())  # noqa: PTH116
+    except FileNotFoundError:
+        return False
+
+
+@cache
+def _hash_installation() -> bytes:
+    digest = hashlib.sha256(repr((sys.version, platform.machine(), dict(list_versions()))).encode())
+    for file in _list_source_files():
+        digest.update(hashlib.sha256(Path(file).read_bytes()).digest())
+    return digest.digest()
+
+
+@cache
+def _list_source_files() -> list[str]:
+    files = []
+    for package in ("swarmlab", *SHIPPED):
+        spec = find_spec(package)
+        assert spec is not None, "they are one distribution"
+        for root in spec.submodule_search_locations or ():
+            for folder, folders, names in os.walk(root):  # `pathlib` takes three times as long.
+                folders[:] = sorted(set(folders) - {"__pycache__"})
+                files += [f"{folder}/{name}" for name in sorted(names) if name.endswith(".py")]
+    return files

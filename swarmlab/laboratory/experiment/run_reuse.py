@@ -1,0 +1,113 @@
+"""Stores each run when it ends, and uses stored ones in place of equal runs."""
+
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+from swarmlab.api.quantities import count_of
+from swarmlab.laboratory.experiment.backends import Backend, RunJob
+from swarmlab.laboratory.experiment.run_keys import is_installation_unchanged, is_self_contained, to_key
+from swarmlab.laboratory.experiment.run_store import RunStore, open_cache
+from swarmlab.laboratory.experiment.runs import FailedRun
+
+R = TypeVar("R")
+#: The store within the directory of `--output`.
+OWN_STORE = ".runs"
+
+
+class ReuseSettings(NamedTuple):
+    """Where runs are stored."""
+
+    #: Called with warnings, and at the end with the number of reused runs.
+    say: Callable[[str], None]
+    uses_cache: bool = True
+    #: The directory of `--output`. It gets all runs, also those of the user's code, and `resumes` reads them.
+    directory: Path | None = None
+    resumes: bool = False
+
+
+class ReusingBackend(Backend[R]):
+    """Passes on only the jobs without a stored result. Failed runs are never stored.
+
+    Args:
+        create_backend: Returns the backend that executes jobs.
+        kind: The type of its results.
+        settings: Where they are stored.
+        executor: As for `to_key`.
+        is_cacheable: Returns whether the key of a job covers all that it reads.
+    """
+
+    def __init__(
+        self,
+        create_backend: Callable[[], Backend[R]],
+        kind: type[R],
+        settings: ReuseSettings,
+        executor: str = "local",
+        is_cacheable: Callable[[RunJob], bool] = is_self_contained,
+    ) -> None:
+        self._kind, self._settings, self._executor, self._is_cacheable = kind, settings, executor, is_cacheable
+        self._cache = open_cache(settings.say) if settings.uses_cache else None
+        self._own = RunStore(settings.directory / OWN_STORE, settings.say) if settings.directory else None
+        #: Whether `_own` has the runs of an earlier experiment, whose code may have read other data.
+        self._has_outdated_runs = not settings.resumes
+        self._backend = create_backend()
+        #: Numbers of runs so far.
+        self.reused = self._executed = 0
+
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
+        missing = []
+        self._check_installation()
+        for job in jobs:
+            if (stored := self._load(job)) is None:
+                missing.append(job)
+            else:
+                self.reused += 1
+                yield job, stored
+        self._backend.on_progress = self.on_progress
+        for job, result in self._backend.results(missing):
+            self._executed += 1
+            if not isinstance(result, FailedRun):
+                self._save(job, result)
+            yield job, result
+
+    def close(self) -> None:
+        self._backend.close()
+        if self._cache is not None:
+            self._cache.trim()
+        if self.reused or self._settings.resumes:
+            self._settings.say(f"Reused {self.reused} of {count_of(self.reused + self._executed, 'run')}.")
+
+    def _check_installation(self) -> None:
+        if (self._cache or self._own) and not is_installation_unchanged():
+            self._settings.say(
+                "Warning: swarmlab has changed since this process began, so it stores and reuses no runs"
+            )
+            self._cache = self._own = None
+
+    def _find_key(self, job: RunJob) -> str:
+        return to_key(job, self._executor) if self._cache or self._own else ""
+
+    def _load(self, job: RunJob) -> R | None:
+        if not (key := self._find_key(job)):
+            return None
+        if self._own and self._settings.resumes and (result := self._own.load(key, self._kind)):
+            return result
+        if self._cache and self._is_cacheable(job) and (result := self._cache.load(key, self._kind)):
+            self._save_own(key, result)
+            return result
+        return None
+
+    def _save(self, job: RunJob, result: R) -> None:
+        self._check_installation()
+        if key := self._find_key(job):
+            self._save_own(key, result)
+            if self._cache and self._is_cacheable(job):
+                self._cache.save(key, result)
+
+    def _save_own(self, key: str, result: R) -> None:
+        if self._own is None:
+            return
+        if self._has_outdated_runs:
+            self._own.clear()
+            self._has_outdated_runs = False
+        self._own.save(key, result)

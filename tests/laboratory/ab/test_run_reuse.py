@@ -1,0 +1,279 @@
+"""Finished runs are stored, and reused only if nothing has changed that decides their results."""
+
+import errno
+import json
+import os
+import random
+import re
+import shlex
+import subprocess
+import time
+from functools import cache
+from pathlib import Path
+
+import pytest
+from command_line import SWARMLAB, run_command
+from laboratory.input_kinds import INPUTS, write_inputs
+from waiting import PATIENCE_SECONDS, wait_until
+
+from swarmlab import api
+from swarmlab.laboratory import compare, load_runs
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.experiment import run_keys
+from swarmlab.laboratory.experiment.backends import RunJob
+from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
+from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.run_store import RunStore
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.object_digests import hash_object
+from swarmlab.plugin import hookimpl
+
+AB, CLUSTER = "ab --report-only --skip-estimates", "3x4cpu/8GiB"
+TABLE = f"--workload tasks.csv --cluster {CLUSTER}"
+BUILT_IN, OWN = f"{TABLE} --candidate binpack", f"{TABLE} --candidate-plugin ./roomy.py"
+
+
+@pytest.fixture(autouse=True)
+def inputs(tmp_path, monkeypatch, run_cache):
+    monkeypatch.chdir(tmp_path)
+    write_inputs()
+
+
+def ab(flags):
+    done = run_command(shlex.split(f"{AB} --seeds 1 --jobs 1 {flags}"))
+    assert done.code == 0, done.err
+    return done
+
+
+def count_reused(flags):
+    return sum(map(int, re.findall(r"Reused (\d+) of", ab(flags).err)))
+
+
+def append(file, text):
+    Path(file).write_text(Path(file).read_text() + text)
+
+
+@pytest.mark.parametrize("kind", INPUTS)
+def test_a_reused_run_gives_the_same_files(kind):
+    def run():
+        flags = "--workload '{}' --cluster '{}' --candidate rebalance".format(*INPUTS[kind])
+        done = ab(f"{flags} --output out --json out/r.json --openmetrics out/r.txt")
+        files = [file for file in Path("out").rglob("*") if file.is_file() and file.suffix != ".run"]
+        return done.err, done.out, {file: file.read_text() for file in files}
+
+    first, second = run(), run()
+    assert ("Reused" in first[0], "Reused 2 of 2 runs" in second[0], first[1:]) == (False, True, second[1:])
+
+
+def test_each_part_of_the_key_gives_a_new_run(monkeypatch):
+    versions = {"numpy": "2.0"}
+    Path("source.py").write_text("")
+    Path("nodes.csv").write_text("name,cpus,memory\na,8,8GiB\n")
+    append("shop.yml", "  more: {image: app, deploy: {replicas: '${COUNT:-1}'}}\n")
+    monkeypatch.setattr(run_keys, "list_versions", versions.items)
+    monkeypatch.setattr(run_keys, "_list_source_files", lambda: ["source.py"])
+    monkeypatch.setattr(run_keys, "_hash_installation", run_keys._hash_installation.__wrapped__)
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", float("inf"))
+    flags = ["--workload shop.yml --cluster nodes.csv --candidate binpack"]
+    changes = {
+        "nothing is stored": lambda: None,
+        "seed": lambda: flags.append("--first-seed 5"),
+        "horizon": lambda: flags.append("--horizon 1m"),
+        "platform": lambda: flags.append("--platform docker"),
+        "plugin": lambda: flags.append("--plugin zone"),
+        "workload": lambda: append("shop.yml", "# A comment\n"),
+        "variable": lambda: monkeypatch.setenv("COUNT", "2"),
+        "cluster": lambda: append("nodes.csv", "b,8,8GiB\n"),
+        "source": lambda: append("source.py", "pass"),
+        "library": lambda: versions.update(numpy="2.1"),
+    }
+    for name, change in changes.items():
+        change()
+        assert [count_reused(" ".join(flags)) for _ in range(2)] == [0, 2], name
+    assert count_reused(" ".join([*flags, "--gate 'moves <= 1' --csv r.csv"])) == 2
+
+
+def test_the_key_has_the_parameters_their_files_and_the_executor():
+    def to_key(executor="local", workload="tasks.csv", **parameters):
+        run = Run(workload=workload, strategy="spread", parameters={"slurm.qos": "shop.yml", **parameters})
+        return run_keys.to_key(RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run))), executor)
+
+    keys = {to_key(), to_key(), to_key("ray"), to_key(weight="2")}
+    append("shop.yml", "\n")
+    assert len(keys | {to_key()}) == 4
+    assert to_key(workload="swarm") == to_key(workload="absent.csv") == ""
+    assert {"spread.py", "power.py", "simulate.py"} <= {Path(file).name for file in run_keys._list_source_files()}
+
+
+def test_nothing_is_stored_or_reused_after_swarmlab_has_changed(monkeypatch, run_cache):
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", 0)
+    assert ab(BUILT_IN).err.count("swarmlab has changed") == 1
+    assert "swarmlab has changed" in ab(f"{BUILT_IN} --no-cache --output out").err
+    assert not run_cache.exists()
+
+
+def test_own_code_is_reused_only_on_request(run_cache):
+    Path("helper.py").write_text("")
+    append("roomy.py", "import helper\n")
+    assert "Reused 0 of 2" in ab(f"{OWN} --output out --resume").err
+    assert [count_reused(f"{OWN} --output out {flags}") for flags in ("", "--resume --no-cache")] == [1, 2]
+    assert len(list(run_cache.iterdir())) == 1
+    for file in "roomy.py", "helper.py":
+        append(file, "WEIGHT = 2\n")
+        assert count_reused(f"{OWN} --output out --resume") == 1
+    ab(f"{BUILT_IN} --output out")
+    assert count_reused(f"{OWN} --output out --resume") == 1
+
+
+@pytest.mark.parametrize(
+    "flags", ["--no-cache", "--plugin decisions --set decisions.path=/dev/null", "--candidate-plugin ./measure.py"]
+)
+def test_some_runs_stay_out_of_the_cache(flags, run_cache):
+    Path("measure.py").write_text(Path("roomy.py").read_text().split("def")[0] + "def swarmlab_measure(): return {}")
+    ab(f"{BUILT_IN} {flags}")
+    assert not run_cache.exists()
+
+
+def test_tables_with_decision_times_name_the_reuse():
+    assert "reused" not in ab(f"{BUILT_IN} -o wide").out
+    assert "times include 2 reused runs" in ab(f"{BUILT_IN} -o wide --paper paper").out
+    assert "times include 2 reused runs" in Path("paper/table.tex").read_text()
+    assert Path("paper/table.csv").read_text().endswith(",2\n")
+
+
+def test_a_broken_cache_only_costs_time(run_cache, monkeypatch):
+    wanted = ab(BUILT_IN).out
+    one, other = run_cache.iterdir()
+    assert [path.stat().st_mode & 0o777 for path in (run_cache, one)] == [0o700, 0o600]
+    one.write_bytes(other.read_bytes())
+    other.write_bytes(other.read_bytes()[:100])
+
+    def fail(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", fail)
+        assert ab(BUILT_IN)[1:] == (wanted, f"Warning: runs cannot be stored in {run_cache}: No space left on device\n")
+    assert set(run_cache.iterdir()) == {one, other}
+    assert [count_reused(BUILT_IN) for _ in range(2)] == [0, 2]
+    monkeypatch.setenv("XDG_CACHE_HOME", "tasks.csv")
+    assert ab(BUILT_IN).out == wanted
+
+
+def test_the_least_recently_used_runs_are_removed(tmp_path):
+    store, value = RunStore(tmp_path, pytest.fail, 2500), random.Random(0).randbytes(1000)
+    for age, key in enumerate("ab"):
+        store.save(key, value)
+        os.utime(f"{key}.run", (age, age))
+    store.load("a", bytes)
+    store.save("c", value)
+    assert [store.load(key, bytes) for key in "abc"] == [value, None, value]
+    store.clear()
+    assert (list(tmp_path.glob("*.run")), Path("tasks.csv").exists()) == ([], True)
+
+
+def test_invalid_settings_are_refused(monkeypatch):
+    assert "--resume needs --output" in run_command(f"ab {BUILT_IN} --resume".split()).err
+    with pytest.raises(api.InvalidSpec, match="without output"):
+        compare(candidate="binpack", resume=True)
+    monkeypatch.setenv("SWARMLAB_CACHE_SIZE", "big")
+    assert "SWARMLAB_CACHE_SIZE: 'big', wanted" in run_command(f"ab {BUILT_IN}".split()).err
+
+
+class Weighted:
+    def __init__(self, weight):
+        self.weight = weight
+
+    @hookimpl
+    def swarmlab_score(self, node):
+        return self.weight * node.free_cpus
+
+
+def test_an_interrupted_compare_has_a_result_and_resumes(monkeypatch):
+    def run(weight, **more):
+        plugin = Weighted(weight)
+        return compare(
+            "tasks.csv", CLUSTER, candidate_plugins=plugin, seeds=2, skip_estimates=True, cache=False, **more
+        )
+
+    def interrupt(_trial, _arm, result):
+        if result.run.seed == 2:
+            raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Trial, "_check", interrupt)
+        with pytest.raises(KeyboardInterrupt) as stopped:
+            run(-1, output="out")
+    assert "1 seed of 2, interrupted" in stopped.value.result.summary
+    assert [one.seed for one in load_runs("out")] == [1, 1]
+    resumed, whole = run(-1, output="out", resume=True), run(-1)
+    assert (resumed.reused, resumed.runs, repr(resumed)) == (3, whole.runs, repr(whole))
+    assert run(1, output="out", resume=True).reused == 2
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "def it(node): return {}",
+        "W = dict(a=[{}])\ndef it(node): return [W for _ in node]",
+        "def it(node, weight={}): return it",
+        "it = (lambda weight: lambda: weight)({})",
+        "import functools\n@functools.cache\ndef f(): return {}\nit = functools.partial(f)",
+        "class Base:\n @property\n def f(self): return {}\nclass it(Base): pass",
+        "class it:\n @classmethod\n def f(cls): return {}",
+        "class it:\n @staticmethod\n def f(): return {}",
+        "import collections, sys\nit = collections.OrderedDict(a=set([{}]), log=sys.stdout)",
+        "import numpy\nit = numpy.array([0] * 999 + [{}] + [0] * 999)",
+        "import numpy\nit = numpy.array([[{}], None], object)",
+        "import types\nit = types.ModuleType('own')\nit.weight = {}",
+    ],
+)
+def test_the_hash_of_an_object_follows_its_code_and_values(cell):
+    def define(number):
+        exec(cell.format(number), names := {"__name__": "notebook"})
+        return names["it"]
+
+    first, again, edited = map(hash_object, [define(1), define(1), define(2)])
+    assert first == again != edited
+
+
+LONG = f"{AB} --workload poisson:rate=1/s,tasks=20 --cluster {CLUSTER} --seeds 8 --all-seeds --jobs 2 -o json"
+
+
+def start(flags):
+    return subprocess.Popen([*SWARMLAB, *f"{LONG} {flags}".split()], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+
+
+def read_report(text):
+    """Return a JSON report without its command and its wall-clock times."""
+    return json.loads(text, object_hook=lambda one: None if one.get("metric") in ADVISORY else one) | {"command": ""}
+
+
+@cache
+def run_whole(flags):
+    return read_report(run_command(f"{LONG} {flags} --no-cache".split()).out)
+
+
+@pytest.mark.slow
+@pytest.mark.search(5)
+def test_a_killed_experiment_resumes(seed):
+    rng, arms = random.Random(seed), "--candidate-plugin ./roomy.py"
+    count, flags = rng.randrange(1, 11), f"{arms} --no-cache --output out"
+    with start(flags) as process:
+        wait_until(lambda: len(list(Path("out").glob("*/seed-*"))) >= count, lambda: "no runs", 0.002)
+        time.sleep(rng.random() / 100)
+        process.kill()
+        process.communicate(timeout=PATIENCE_SECONDS)  # Its workers must end too, and close the pipes.
+    assert len(list(load_runs("out"))) >= count - 1
+    done = run_command(f"{LONG} {flags} --resume".split())
+    assert int(re.findall(r"Reused (\d+) of 16", done.err)[0]) >= count
+    assert (read_report(done.out), len(list(load_runs("out")))) == (run_whole(arms), 16)
+
+
+@pytest.mark.slow
+def test_two_experiments_share_the_cache(run_cache):
+    with start("--candidate binpack") as one, start("--candidate binpack") as other:
+        for out, err in one.communicate(), other.communicate():
+            assert (read_report(out), b"Warning" in err) == (run_whole("--candidate binpack"), False)
+    assert len(list(run_cache.iterdir())) == 16
+    assert "Reused 16 of 16" in run_command(f"{LONG} --candidate binpack".split()).err
