@@ -179,7 +179,8 @@ def compare(
     experiment = plan_experiment(request, _LOG.warning, own.catalog)
     [plan] = experiment.plans
     if baseline == "spread" and plan.setting.platform == KUBE.name:
-        plan = replace(plan, notes=(*plan.notes, "The baseline is spread; baseline=None compares with kube-scheduler"))
+        note = "The baseline spread replaces kube-scheduler; baseline=None compares with the cluster as it is"
+        plan = replace(plan, notes=(note, *plan.notes))
     reuse = ReuseSettings(_LOG.warning, cache, to_path(output, "output") if output else None, resume)
     with use_frozen_sources(experiment.snapshot.sources):
         return _run_trial(experiment, plan, own, reuse)

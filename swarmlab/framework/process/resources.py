@@ -1,15 +1,19 @@
-"""The processors and the memory that this process may use."""
+"""The processors and the memory that this process may use, and whether it may fork."""
 
 import math
 import os
 import resource
 import sys
+import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 #: Without a limit of its own, a process with code of others may use this share of the machine's memory.
 MEMORY_SHARE = 0.5
+#: PF_EXITING, among the flags of a thread in /proc.
+_EXITING = 4
 
 
 def count_processors(root: Path = Path("/")) -> int:
@@ -56,3 +60,25 @@ def limit_memory(more_bytes: int | None = None) -> None:
 def read_peak_memory() -> int:
     """Return the most resident bytes that this process has had."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+
+
+def can_fork() -> bool:
+    """Return whether this is Linux, and no other thread runs. A fork would wait forever for the locks of one."""
+    if sys.platform != "linux" or threading.active_count() > 1:
+        return False
+    if _count_threads() > 1:
+        # The threads of numpy's OpenBLAS end before each fork. Only a trial tells them from those of other libraries.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            if not (child := os.fork()):
+                os._exit(0)
+        os.waitpid(child, 0)
+    return _count_threads() == 1
+
+
+def _count_threads() -> int:
+    """Return the number of threads, also of those that Python does not know; 0 without /proc."""
+    count = 0
+    for thread in Path("/proc/self/task").glob("*"):
+        with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
+            count += not int((thread / "stat").read_bytes().rpartition(b")")[2].split()[6]) & _EXITING
+    return count

@@ -155,7 +155,7 @@ class Trial:
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
         if result.reasons is not None:
-            result = replace(result, reasons=replace(result.reasons, placements=()))
+            result = replace(result, reasons=replace(result.reasons, placements=(), initial=()))
         if result.run.seed == self.plan.first_seed:
             return result
         return replace(result, periods=(), jobs=() if self.plan.same_tasks else result.jobs)

@@ -1,6 +1,6 @@
 """Stores all runs of a comparison in a directory with these files.
 
-ARM/seed-N/   the result of a run, as `results.save` writes it; with several workloads, below workload-N/
+ARM/seed-N/   the result of a run, as `results.save` writes it, and placements.csv; in a sweep, below workload-N/
 runs.csv      a row for each successful run: workload, arm, seed, folder
 jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
 .runs/        the same runs, from which --resume continues
@@ -9,17 +9,19 @@ jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
 import csv
 import re
 from collections.abc import Iterator, Sequence
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
 from swarmlab.laboratory.experiment.results import RUN_COLUMNS, RUN_FILES, load, read_rows, save, write_rows
-from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
 
 RUNS, JOBS = "runs.csv", "jobs.csv"
+_PLACEMENTS = "placements.csv"
 _KEYS = ("workload", "arm", "seed")
 #: As `RUN_COLUMNS`.
 TRIAL_COLUMNS = {RUNS: [*_KEYS, "folder"], JOBS: [*_KEYS, *RUN_COLUMNS[JOBS]]}
@@ -52,7 +54,7 @@ class TrialFolder:
         files = [self._directory / name for name in (*TRIAL_COLUMNS, f".{RUNS}")]
         for workload, place in product(range(len(self._workloads)), range(len(self._arms))):
             earlier = (self._directory / self._to_folder(workload, place)).glob("seed-*/*")
-            files += sorted(file for file in earlier if file.name in RUN_FILES)
+            files += sorted(file for file in earlier if file.name in (*RUN_FILES, _PLACEMENTS))
         return files
 
     def _to_folder(self, workload: int, place: int) -> Path:
@@ -66,6 +68,7 @@ class TrialFolder:
         if earlier or not self._folders:
             self._write_runs()  # The table must not list a run while its files are being replaced.
         save(result, self._directory / folder)
+        _write_placements(result.reasons, self._directory / folder / _PLACEMENTS)
         self._folders[workload, place, seed] = folder
         self._write_runs()
 
@@ -99,6 +102,16 @@ class TrialFolder:
                 write_rows(directory / JOBS, (*_KEYS, *JobResult._fields), rows)
         except OSError as error:
             raise api.StateError(f"{directory}: cannot write the results: {error}") from error
+
+
+def _write_placements(reasons: RunReasons | None, path: Path) -> None:
+    """Write a row for each task that got a node. Early versions record none."""
+    reasons = reasons or RunReasons()
+    initial = (RecordedPlacement(0.0, service, node) for service, node in reasons.initial)
+    try:
+        write_rows(path, ("seconds", "service", "node", "moved_from", "task"), chain(initial, read_placements(reasons)))
+    except OSError as error:
+        raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
 
 
 def load_runs(directory: PathArgument) -> Iterator[ArmRun]:

@@ -5,21 +5,20 @@ import logging
 import multiprocessing
 import os
 import signal
-import sys
 import threading
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from importlib import import_module
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
-from swarmlab.framework.process.resources import count_processors
+from swarmlab.framework.process.resources import can_fork, count_processors
+from swarmlab.laboratory.experiment.candidate_process import share_libraries
 from swarmlab.laboratory.experiment.fixed_inputs import FixedInputs, require_inputs
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
@@ -37,8 +36,6 @@ R = TypeVar("R")
 #: Seconds between two reports of the progress of a pool.
 _POLL = 0.5
 _ENDING_SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
-#: PF_EXITING, among the flags of a thread in /proc.
-_EXITING = 4
 #: In a process of a pool: the sum of the completed shares of all processes' present runs.
 _pool_progress: "Synchronized[float] | None" = None
 
@@ -59,7 +56,7 @@ class ProcessPool:
         self._before = {child.pid for child in multiprocessing.active_children()}
         for module in modules:
             import_module(module)
-        forks = _can_fork()
+        forks = can_fork()
         context = multiprocessing.get_context("fork" if forks else "spawn")
         self._progress = context.Value("d", 0.0)
         self._pool = ProcessPoolExecutor(count, context, initializer=_prepare_process, initargs=(self._progress,))
@@ -120,28 +117,6 @@ class ProcessPool:
         if results := getattr(self._pool, "_result_queue", None):
             results._writer.close()
         self._pool.shutdown(cancel_futures=True)
-
-
-def _can_fork() -> bool:
-    """Return whether this is Linux, and no other thread runs. A fork would wait forever for the locks of one."""
-    if sys.platform != "linux" or threading.active_count() > 1:
-        return False
-    if _count_threads() > 1:
-        # The threads of numpy's OpenBLAS end before each fork. Only a trial tells them from those of other libraries.
-        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-            if not (child := os.fork()):
-                os._exit(0)
-        os.waitpid(child, 0)
-    return _count_threads() == 1
-
-
-def _count_threads() -> int:
-    """Return the number of threads, also of those that Python does not know; 0 without /proc."""
-    count = 0
-    for thread in Path("/proc/self/task").glob("*"):
-        with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
-            count += not int((thread / "stat").read_bytes().rpartition(b")")[2].split()[6]) & _EXITING
-    return count
 
 
 def _prepare_process(progress: "Synchronized[float]") -> None:
@@ -230,6 +205,7 @@ def _run_in_pool(job: RunJob) -> JobResult:
             _pool_progress.value += share - counted
         counted = share
 
+    share_libraries()
     result = run_job(job, progress=count)
     count(0.0)
     return result
@@ -349,6 +325,7 @@ def _run_in(folder: str, job: RunJob) -> JobResult:
     if not Path(folder).is_dir():
         return FailedRun(error=f"directory {folder} does not exist on a machine of the Ray cluster", hopeless=True)
     os.chdir(folder)
+    share_libraries()  # A worker of Ray ends with its experiment.
     return run_job(job)
 
 

@@ -8,22 +8,26 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import IO
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.framework.process.owned_process import OwnedProcess, Program
+from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
+from swarmlab.plugin.hosting.frozen_code import list_own_files
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
-from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
+from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, LibraryImports, WaitRequest
 
 #: Environment variables that a confined process gets.
 CONFINED_ENVIRONMENT = (
@@ -38,18 +42,16 @@ CONFINED_ENVIRONMENT = (
 )
 #: Time to end all plugin servers.
 STOP_SECONDS = 10.0
+#: Most fork servers for the libraries of an arm. Each adds those that a further run has imported.
+_MOST_SERVERS = 4
 
 
 class ForkServer:
     """Client of a process that forks plugin servers. Forks of this process may use it, too."""
 
-    def __init__(self, environment: Mapping[str, str], *, reads_catalog: bool) -> None:
-        flags = ("--installed",) if reads_catalog else ()
-        program = Program(
-            ("-m", "swarmlab.plugin.hosting.processes.plugin_fork_server", *flags), environment=environment
-        )
+    def __init__(self, start: StartProcess) -> None:
         # Each packet is a whole request, so forks of this process can send theirs on the same connection.
-        self._process = OwnedProcess(program.start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
+        self._process = OwnedProcess(start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
 
     @property
     def has_ended(self) -> bool:
@@ -58,12 +60,21 @@ class ForkServer:
         events.register(self._process.connection, select.POLLIN)
         return bool(events.poll(0))
 
-    def request(self, message: ForkRequest | WaitRequest, *connections: socket.socket) -> int | None:
+    def with_libraries(self, request: ForkRequest, libraries: LibraryImports) -> "ForkServer | None":
+        """Return a fork of this server that has imported them; None if its own forks could not share them."""
+        # A packet is too small for them.
+        with os.fdopen(os.memfd_create("libraries"), "w+b") as file:
+            file.write(msgspec.msgpack.encode(libraries))
+            file.seek(0)
+            server = ForkServer(lambda control: ForkedProcess(self, replace(request, preloads=True), control, file))
+        return server if server._process.connection.recv(1) else None
+
+    def request(self, message: ForkRequest | WaitRequest, *connections: socket.socket | IO[bytes]) -> int | None:
         """Send a request and return the answer. Raises OSError if the process has ended."""
         ours, theirs = socket.socketpair()
         with ours:
             with theirs:
-                descriptors = [one.fileno() for one in (theirs, *connections)]
+                descriptors = [theirs.fileno(), *(one.fileno() for one in connections)]
                 socket.send_fds(self._process.connection, [msgspec.json.encode(message)], descriptors)
             answer = ours.recv(LARGEST_REQUEST)
         if not answer:
@@ -72,22 +83,84 @@ class ForkServer:
 
 
 class ForkedProcess:
-    """A plugin server that was forked."""
+    """A plugin server, or a further fork server, that was forked."""
 
-    def __init__(self, server: ForkServer, request: ForkRequest, connection: socket.socket) -> None:
+    def __init__(self, server: ForkServer, request: ForkRequest, *connections: socket.socket | IO[bytes]) -> None:
         self._server = server
-        self.pid = server.request(request, connection) or 0
+        self.pid = server.request(request, *connections) or 0
 
     def wait(self, seconds: float) -> int | None:
-        return self._server.request(WaitRequest(process=self.pid, seconds=seconds))
+        with suppress(OSError):  # Its exit code is lost with the server.
+            return self._server.request(WaitRequest(process=self.pid, seconds=seconds))
+        return None
 
     def kill(self) -> None:
         with suppress(OSError):  # Then it has ended with the server.
             self._server.request(WaitRequest(process=self.pid, seconds=0, kill=True))
 
 
+class _SharedLibraries:
+    """Forks the plugin servers of an arm from a process with the libraries that its earlier ones have imported.
+
+    The arm's own files are executed in each fork, and no fork sees what another one changes in a library.
+    """
+
+    def __init__(self, specs: Sequence[str]) -> None:
+        self._own_files = set(map(os.path.realpath, list_own_files(specs)))
+        self._server = fork_server(confined=False)
+        self._missing: LibraryImports | None = None
+        self._servers_left = _MOST_SERVERS
+
+    def start(self, request: ForkRequest, connection: socket.socket) -> ForkedProcess:
+        """Start a plugin server. Raises OSError."""
+        if self._server.has_ended:
+            self._server = fork_server(confined=False)
+        if self._missing is not None:
+            sources = {os.fsencode(path): source for path, source in FROZEN_SOURCES.get().items()}
+            server = self._server.with_libraries(request, replace(self._missing, sources=sources))
+            self._servers_left = self._servers_left - 1 if server else 0
+            self._server, self._missing = server or self._server, None
+        return ForkedProcess(self._server, request, connection)
+
+    def add_imports_of(self, process: PluginProcess) -> None:
+        """Let later plugin servers begin with the libraries of this one."""
+        if not self._servers_left:
+            return
+        libraries = process.list_libraries()
+        modules = {name: file for name, file in libraries.modules.items() if self._is_library(file)}
+        if modules:
+            self._missing = replace(libraries, modules=modules)
+
+    def _is_library(self, file: bytes) -> bool:
+        return os.path.realpath(os.fsdecode(file)) not in self._own_files
+
+
+#: {(strategies and plugins, their commit): their libraries}; None outside an experiment, when they may change.
+_libraries: dict[object, _SharedLibraries] | None = None
 #: {confined: (what the server has inherited, server)}. Another environment or standard error needs another server.
 _servers: dict[bool, tuple[object, ForkServer]] = {}
+
+
+def share_libraries() -> None:
+    """From now on, import the libraries of plugins once for this process and its forks."""
+    global _libraries
+    if _libraries is None:
+        _libraries = {}
+
+
+def release_libraries() -> None:
+    """Undo `share_libraries`, and end its processes."""
+    global _libraries
+    _libraries = None
+
+
+def _find_libraries(specs: Sequence[str], checkout: Checkout | None) -> _SharedLibraries | None:
+    if _libraries is None:
+        return None
+    key = tuple(specs), checkout
+    if key not in _libraries:
+        _libraries[key] = _SharedLibraries(specs)
+    return _libraries[key]
 
 
 def are_built_in(specs: Sequence[str]) -> bool:
@@ -119,20 +192,27 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checko
     request = ForkRequest(
         directory=str(Path.cwd()), memory=limits.memory, files=files if limits.confined else None, checkout=checkout
     )
-    words = (*PLUGIN_SERVER.words, *([msgspec.json.encode(checkout).decode()] if checkout else []))
     sources = FROZEN_SOURCES.get()
     if limits.confined:  # It must not read the neighbors of its files.
         sources = {path: sources[path] for path in map(os.path.normpath, files) if path in sources}
-    process = PluginProcess(
-        lambda: api.Instant(time.monotonic_ns()),
-        (lambda connection: ForkedProcess(fork_server(confined=limits.confined), request, connection))
-        if sys.platform == "linux"  # A fork with numpy is not safe elsewhere.
-        else Program(words).start,
-        CallLimits(call=limits.decision, may_extend=not limits.confined, total=limits.run or None),
-        sources,
-    )
-    with closing(process):
+    libraries = None
+    start: StartProcess
+    if sys.platform != "linux":  # A fork with numpy is not safe there.
+        start = Program((*PLUGIN_SERVER.words, *([msgspec.json.encode(checkout).decode()] if checkout else []))).start
+    elif not limits.confined and (libraries := _find_libraries(specs, checkout)):
+        start = partial(libraries.start, request)
+    else:
+        start = partial(_fork, request, confined=limits.confined)
+    is_trusted = not limits.confined
+    call_limits = CallLimits(limits.decision, may_extend=is_trusted, total=limits.run or None, has_flags=is_trusted)
+    with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()), start, call_limits, sources)) as process:
         yield load_installed(process)
+        if libraries is not None:
+            libraries.add_imports_of(process)
+
+
+def _fork(request: ForkRequest, connection: socket.socket, *, confined: bool) -> ForkedProcess:
+    return ForkedProcess(fork_server(confined=confined), request, connection)
 
 
 def fork_server(*, confined: bool) -> ForkServer:
@@ -152,6 +232,8 @@ def fork_server(*, confined: bool) -> ForkServer:
     known, inherited = _servers.get(confined), (environment, errors.st_dev, errors.st_ino)
     if known is None or known[0] != inherited or known[1].has_ended:
         # A confined process mostly has the file of a strategy, which needs no catalog.
-        server = ForkServer(environment, reads_catalog=not confined or has_other_packages())
+        flags = ("--installed",) if not confined or has_other_packages() else ()
+        words = ("-m", "swarmlab.plugin.hosting.processes.plugin_fork_server", *flags)
+        server = ForkServer(Program(words, environment=environment).start)
         known = _servers[confined] = inherited, server
     return known[1]

@@ -21,8 +21,11 @@ from swarmlab.laboratory.traces.notes import (
     to_notes,
 )
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.frozen_code import read_code
 from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.loading import is_file
+from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.names import to_short_name
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -34,6 +37,11 @@ class _HookSamples:
         self.host, self.hook, self._is_copy = host, hook, is_copy
         #: {second of a sample: its values}
         self.values: dict[float, Mapping[str, float]] = {}
+        #: The last values, if they hold until the cluster changes or other code of a plugin runs.
+        self.lasting: Mapping[str, float] | None = None
+        spec = host.registry.sources.plugins.get(hook.plugin, "")
+        #: The files of its code; empty if it is installed, or an object of the caller.
+        self._files = set(read_code([spec])) if is_file(spec) else set()
         #: Why a copy has no values.
         self.error = ""
         #: The error of the last sample, if it was caused by `MetricUnavailable`.
@@ -48,8 +56,10 @@ class _HookSamples:
             return
         view.rng.seed(0)  # A plugin and its copy draw the same numbers.
         view.missing_services.clear()
+        proofs = view.lasting_measures
         try:
             self.values[at] = self.host.sample_measures(view, [self.hook])
+            self.lasting = self.values[at] if view.lasting_measures > proofs else None
         except LimitExceeded:
             raise
         except api.PluginError as error:
@@ -61,6 +71,12 @@ class _HookSamples:
                 self._missing.setdefault(view.missing_services[-1], error)
             else:
                 self._fail(error)
+
+    def may_share_state(self, other: "_HookSamples") -> bool:
+        """Return whether one of the two hooks may change a variable that the other reads."""
+        if is_shipped(self.hook.function) or is_shipped(other.hook.function):
+            return False
+        return not (self._files and other._files and self._files.isdisjoint(other._files))
 
     def finish(self, services: set[str]) -> None:
         """Raise PluginError if the metric is still unavailable, or has needed a service that is none of these."""
@@ -88,8 +104,8 @@ class CustomMetrics:
             self._hooks += [_HookSamples(host, hook, is_copy=host is not self._own) for hook in host.hooks.measures]
         #: The ids and names of all services so far.
         self._services = set[str]()
-        #: `_read_inputs` and the second of the last sample, if its values depend on nothing else.
-        self._lasting: tuple[object, float] | None = None
+        #: `_read_inputs` after the last sample.
+        self._inputs: object = None
 
     def on_commit(self, event: Committed) -> None:
         """Store the names of services. A metric has no value while its service does not exist."""
@@ -105,13 +121,18 @@ class CustomMetrics:
         if not self._hooks:
             return
         view = self._cluster.current_view()
-        if self._lasting is not None and self._lasting[0] == self._read_inputs(view):
+        if self._inputs != self._read_inputs(view):
             for hook in self._hooks:
-                hook.values[at] = hook.values[self._lasting[1]]
-            return
+                hook.lasting = None
         for hook in self._hooks:
+            if hook.lasting is not None:
+                hook.values[at] = hook.lasting
+                continue
             hook.sample(view, at)
-        self._lasting = (self._read_inputs(view), at) if view.lasting_measures == len(self._hooks) else None
+            if hook.lasting is None:
+                for other in filter(hook.may_share_state, self._hooks):
+                    other.lasting = None
+        self._inputs = self._read_inputs(view)
 
     def _read_inputs(self, view: SchedulerView) -> object:
         return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]

@@ -61,6 +61,7 @@ class ReasonRecorder:
     def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
         self._cluster = cluster
         self._measured_from = api.after(cluster.events.start, warmup)
+        self._initial: list[tuple[str, str]] = []
         self._blocks: list[bytes] = []
         self._placements: list[RecordedPlacement] = []
         #: {(owner, error and cause of its pending tasks): nanoseconds}
@@ -70,7 +71,11 @@ class ReasonRecorder:
         """Record the placements of a commit, and the waits that end or change their cause with it."""
         for change in event.changes:
             new = change.object
-            if type(new) is not api.Task or change.kind is _CREATED:
+            if type(new) is not api.Task:
+                continue
+            if change.kind is _CREATED:
+                if new.status.state >= _ASSIGNED and self._cluster.elapsed <= 0:
+                    self._initial.append((_name_owner(new), _name_node(new, event.view)))
                 continue
             if change.kind is not _UPDATED:
                 self._add_wait(new)
@@ -89,7 +94,7 @@ class ReasonRecorder:
             self._add_wait(task)
         longest = self._waits.most_common(_CAUSES)
         waits = (WaitCause(owner, text, waited / api.SECOND, cause) for (owner, text, cause), waited in longest)
-        return RunReasons((*self._blocks, _compress(self._placements)), tuple(waits))
+        return RunReasons((*self._blocks, _compress(self._placements)), tuple(waits), tuple(self._initial))
 
     def _add_wait(self, task: api.Task) -> None:
         status = task.status

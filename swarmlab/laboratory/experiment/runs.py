@@ -215,6 +215,8 @@ class RunReasons(api.Value, frozen=True):
     placements: tuple[bytes, ...] = ()
     #: After the warm-up, the longest first.
     waits: tuple[WaitCause, ...] = ()
+    #: (service, node) of the tasks that ran before the start.
+    initial: tuple[tuple[str, str], ...] = ()
     #: The highest one among the samples.
     overload: NodeOverload | None = None
     #: Those notes of the run that are about its files.

@@ -37,6 +37,7 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "queue": ("queuename", "partition"),
     "priority": (),
     "image": (),
+    "node": (),
     "min_size": ("minworkers",),
     "max_size": ("maxworkers",),
     "resize_cost": (),

@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import (
+    EMPTY,
     CellError,
     is_endless,
     parse_cpu,
@@ -40,6 +42,7 @@ from swarmlab.laboratory.traces.log_times import (
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
+from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.tables import TextTable
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
@@ -114,6 +117,7 @@ def read_tasks(
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
         what = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
         table.remark(f"{what}: {held:,}", NoteCode.USUAL_INPUT)
+    hosts = _read_hosts(table, at) if form == "csv" and not jobs else []
     note_unused_columns(table)
     table.report()
     if table.unused_columns and not has_sizes:
@@ -176,7 +180,28 @@ def read_tasks(
         about={"format": form, "file": str(path), **table.about, **table.left_out.about()},
         jobs=jobs,
         job=job[rows],
+        **(_to_start([hosts[row] for row in rows.tolist()], machines, table.path) if hosts else {}),
     )
+
+
+def _read_hosts(table: TextTable, at: NDArray[np.int64]) -> list[str]:
+    """Return the node on which the tasks of each row run at the start; nothing without such a column."""
+    if "node" not in table:
+        return []
+    hosts = ["" if cell.lower() in EMPTY else cell for cell in table.texts("node")]
+    later = [row for row in np.flatnonzero(table.good & (at > 0)).tolist() if hosts[row]]
+    for row in later:
+        hosts[row] = ""
+    if later:
+        table.remark(f"rows that the strategy places despite their node, since they arrive after 0: {len(later):,}")
+    return hosts
+
+
+def _to_start(hosts: Sequence[str], machines: Sequence[TraceMachine], path: Path) -> dict[str, Any]:
+    fields = to_start(hosts, [machine.name for machine in machines], str(path), {})
+    if fields:
+        fields["start"] = replace(fields["start"], has_newcomers=not all(hosts))
+    return fields
 
 
 def _read_images(table: TextTable, columns: Sequence[Sequence[Any]], job: NDArray[np.int32]) -> Sequence[str]:

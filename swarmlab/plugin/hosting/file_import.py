@@ -291,7 +291,7 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
     if spec is None:
         return name in sys.modules
     home = Path(next(iter(spec.submodule_search_locations or ()), spec.origin or "/")).parent.resolve()
-    if spec.name.startswith(_PREFIX):
+    if is_loaded_file(spec.name):
         return False
     if is_package and home == folder.resolve():
         return shares and name in sys.modules
@@ -306,6 +306,11 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
     if home == folder.resolve():
         return shares
     return home not in {Path.cwd(), *(file.parent.resolve() for file in _IMPORTS)}
+
+
+def is_loaded_file(module: str) -> bool:
+    """Return whether this is the name that a `FileImport` has given to a module."""
+    return module.startswith(_PREFIX)
 
 
 def forget_shared_modules() -> None:

@@ -4,14 +4,21 @@ import ast
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType, ModuleType
 
-from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES, INIT, list_imports, read_source, read_sources
+from swarmlab.plugin.hosting.file_import import (
+    FROZEN_SOURCES,
+    INIT,
+    is_loaded_file,
+    list_imports,
+    read_source,
+    read_sources,
+)
 from swarmlab.plugin.hosting.loading import SHIPPED, is_file, split_spec
 
 _NOT_OF_USERS = frozenset({"swarmlab", "__main__", *SHIPPED, *sys.stdlib_module_names})
@@ -51,14 +58,14 @@ def list_own_files(specs: Sequence[str]) -> list[Path]:
     return files
 
 
-def list_imported_modules() -> dict[str, str]:
-    """Return {name: file} of the modules in this process, without those of Python and swarmlab."""
+def list_imported_modules(known: Container[str] = ()) -> dict[str, str]:
+    """Return {name: file} of the modules in this process, without the known ones and those of Python and swarmlab."""
     found = {}
     for name, module in list(sys.modules.items()):
-        if name.partition(".")[0] in _NOT_OF_USERS or not issubclass(type(module), ModuleType):
+        if name in known or name.partition(".")[0] in _NOT_OF_USERS or not issubclass(type(module), ModuleType):
             continue
         spec = object.__getattribute__(module, "__dict__").get("__spec__")  # Any other access loads a lazy module.
-        if isinstance(spec, ModuleSpec) and spec.has_location and spec.name == name:
+        if isinstance(spec, ModuleSpec) and spec.has_location and spec.name == name and not is_loaded_file(name):
             found[name] = str(spec.origin)
     return found
 

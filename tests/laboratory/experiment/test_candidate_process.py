@@ -57,7 +57,9 @@ def test_what_it_started_ends_with_it(tmp_path: Path) -> None:
     act = (
         f'child = subprocess.Popen(["sleep", "600"]); Path("{tmp_path}/child").write_text(str(child.pid)); child.wait()'
     )
-    with pytest.raises(LimitExceeded, match=r"mine: place: took longer than 0.5 s and was ended; at .* 1 task waited"):
+    with pytest.raises(
+        LimitExceeded, match=r"mine: place: took longer than 0.5 s and was ended \(.*\); at .* 1 task waited"
+    ):
         run(tmp_path, act, decision=Duration(500 * MILLISECOND))
     child = Path(f"/proc/{(tmp_path / 'child').read_text()}/stat")
     polling.wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "it has ended", 10)

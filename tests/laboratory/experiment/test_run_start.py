@@ -108,7 +108,7 @@ def test_pods_stay_on_a_cordoned_node_and_keep_their_devices():
 def test_a_comparison_refills_the_empty_node_of_an_inventory():
     pods = [to_pod(f"web-5d8f7c9b6-{letter * 5}", node) for letter, node in zip("bcdfgh", "aaabbb", strict=True)]
     write_inventory("all.json", *map(to_node, "abc"), *pods)
-    result = compare("all.json", candidate="rebalance", seeds=2)
+    result = compare("all.json", baseline=None, candidate="rebalance", seeds=2)
     assert result.verdict == "better"
     assert "rebalance at seed 1: Tasks on each node at the end: a 2, b 2, c 2." in result.notes
 

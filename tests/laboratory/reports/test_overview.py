@@ -100,7 +100,9 @@ def test_an_absolute_loss_of_a_share_is_in_percentage_points():
 
 
 def test_only_json_calls_disruption_a_price():
-    comparison = replace(judge("a"), reason="may be better: packing; price: moves")
+    pairs = [(BASE, BASE | {"moves": 9, "packing": 0.52 + 0.1 * (-1) ** seed}) for seed in range(12)]
+    comparison = compare_arms("a", pairs, seen=[12], planned=12, rules=ComparisonRules(aim="pack"))
+    assert comparison.reason == "may be better: packing; price: moves"
     assert tables._describe_reason(comparison) == "may be better: packing; more disruption: moves"
 
 

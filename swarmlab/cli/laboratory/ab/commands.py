@@ -29,6 +29,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.backends import create_backend
+from swarmlab.laboratory.experiment.candidate_process import release_libraries, share_libraries
 from swarmlab.laboratory.experiment.output_paths import check_outputs
 from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
@@ -54,6 +55,14 @@ class _Outputs(NamedTuple):
 
 def ab(options: argparse.Namespace) -> int:
     """Run all arms on each workload; the exit code is the verdict."""
+    share_libraries()
+    try:
+        return _run_experiment(options)
+    finally:
+        release_libraries()
+
+
+def _run_experiment(options: argparse.Namespace) -> Exit:
     workloads = swept_workloads(options)
     experiment = create_plans(options, workloads)
     names = tuple(one.name or plan.setting.workload for one, plan in zip(workloads, experiment.plans, strict=True))

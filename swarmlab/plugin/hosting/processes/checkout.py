@@ -36,7 +36,8 @@ class Checkout(api.Value, frozen=True, kw_only=True):
             *filter(None, [self.packages]),
             *(str(self.to_tree(each)) if Path(each).is_dir() else each for each in sys.path),
         ]
-        sys.meta_path.insert(0, self)
+        if self not in sys.meta_path:  # A fork has it already.
+            sys.meta_path.insert(0, self)
         if (directory := self.to_tree(Path.cwd())).is_dir():
             os.chdir(directory)
 

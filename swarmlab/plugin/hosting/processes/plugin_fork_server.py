@@ -2,7 +2,7 @@
 
 `python -m swarmlab.plugin.hosting.processes.plugin_fork_server`: the process and its forks end with the laboratory.
 It has never seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed
-packages.
+packages. A fork can import the libraries of a plugin, and then be such a server itself.
 """
 
 import gc
@@ -11,13 +11,17 @@ if __name__ == "__main__":
     gc.disable()  # Until `main`: imports create no garbage.
 
 import os
+import random
 import resource
 import signal
 import socket
 import sys
 import time
 import traceback
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -25,18 +29,25 @@ import msgspec
 import numpy as np
 
 from swarmlab.framework.process.message_socket import connect_owner
-from swarmlab.framework.process.resources import limit_memory
+from swarmlab.framework.process.resources import can_fork, limit_memory
 from swarmlab.plugin import Group, NodeView, Placement, ServiceView, Strategy, TaskView
+from swarmlab.plugin.hosting.frozen_code import freeze_process
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
 from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     LARGEST_REQUEST,
     ForkRequest,
+    LibraryImports,
     WaitRequest,
     members_of,
     types_of,
 )
+
+#: Most seconds for the imports of libraries, as for the loading of a plugin.
+_IMPORT_SECONDS = 60
+#: Functions that give a fork the states of those global random generators that a library has seeded.
+_seedings: list[Callable[[], None]] = []
 
 
 def main() -> None:
@@ -45,11 +56,14 @@ def main() -> None:
     gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
     gc.set_threshold(20_000, 10, 10)
     gc.enable()
-    control = connect_owner()
+    _fork_on_requests(connect_owner())
+
+
+def _fork_on_requests(control: socket.socket) -> None:
     #: {process: exit code, once it has ended}
     processes: dict[int, int | None] = {}
     while True:
-        data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 2)
+        data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
         if not data:
             break
         request: Any = msgspec.json.decode(data, type=ForkRequest | WaitRequest)
@@ -58,8 +72,9 @@ def main() -> None:
             if not answer:
                 control.close()
                 os.close(descriptors[0])
-                _serve(request, descriptors[1])
-            os.close(descriptors[1])
+                (_preload if request.preloads else _serve)(request, descriptors[1:])
+            for descriptor in descriptors[1:]:
+                os.close(descriptor)
             processes[answer or 0] = None
         else:
             answer = _wait(request, processes)
@@ -104,18 +119,62 @@ def _wait(request: WaitRequest, processes: dict[int, int | None]) -> int | None:
     return code
 
 
-def _serve(request: ForkRequest, connection: int) -> None:
+def _enter(request: ForkRequest) -> None:
+    os.setsid()
+    os.chdir(request.directory)
+    if request.checkout is not None:
+        request.checkout.enter()
+
+
+def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
+    """Import libraries, send a byte, and become a fork server.
+
+    It ends without that byte if they fail, start threads or keep files open, which forks cannot share. Each plugin
+    server then imports them itself, and reports any error.
+    """
+    try:
+        _enter(request)
+        with os.fdopen(descriptors[1], "rb") as file:
+            libraries = msgspec.msgpack.decode(file.read(), type=LibraryImports)
+        open_files = set(Path("/proc/self/fd").iterdir())
+        signal.alarm(_IMPORT_SECONDS)
+        _import_libraries(libraries)
+        signal.alarm(0)
+        sys.stdout.flush()
+        if can_fork() and set(Path("/proc/self/fd").iterdir()) == open_files:
+            gc.freeze()
+            control = socket.socket(fileno=descriptors[0])
+            control.send(b"1")
+            _fork_on_requests(control)
+    finally:
+        os._exit(1)
+
+
+def _import_libraries(libraries: LibraryImports) -> None:
+    sys.path[:] = map(os.fsdecode, libraries.path)
+    os.environb.update(libraries.environment)
+    freeze_process({os.fsdecode(path): source for path, source in libraries.sources.items()})
+    python_state, numpy_state = random.getstate(), repr(np.random.get_state())
+    for name in libraries.modules:
+        with suppress(ModuleNotFoundError):  # It was loaded by its path.
+            import_module(name)
+    if random.getstate() != python_state:
+        _seedings.append(partial(random.setstate, random.getstate()))
+    if repr(np.random.get_state()) != numpy_state:
+        _seedings.append(partial(np.random.set_state, np.random.get_state()))
+
+
+def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
     """Become a plugin server, with the limits of the request."""
     try:
-        os.setsid()
-        os.chdir(request.directory)
-        if request.checkout is not None:
-            request.checkout.enter()
+        _enter(request)
         limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if "numpy.random" in sys.modules:  # Else its import seeds it.
             np.random.seed()  # All forks would draw the same numbers.
-        server = PluginServer(socket.socket(fileno=connection))
+        for seed in _seedings:
+            seed()
+        server = PluginServer(socket.socket(fileno=descriptors[0]))
         if request.files is None:
             os.dup2(2, 1)  # What a strategy prints is no output of the command.
             keep_apart()

@@ -47,6 +47,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     Call,
     CallError,
     InstalledPlugins,
+    LibraryImports,
     LoadedPlugin,
     LoadedStrategy,
     PluginConnection,
@@ -85,6 +86,8 @@ class CallLimits(NamedTuple):
     may_extend: bool = True
     #: Real time of all calls; None: no limit.
     total: api.Duration | None = None
+    #: Whether an error names the flag that sets its limit.
+    has_flags: bool = False
 
     def call_of(self, remote: "RemotePlugin") -> api.Duration:
         """Return the limit of a call of this strategy or plugin."""
@@ -224,6 +227,11 @@ class PluginProcess:
         found = self._call_server("read_code", (specs,), "plugins", dict[bytes, bytes])
         return {os.fsdecode(path): source for path, source in found.items()}
 
+    def list_libraries(self) -> LibraryImports:
+        """Return what the process has imported so far."""
+        found: LibraryImports = self._call_server("list_libraries", (), "plugins", LibraryImports)
+        return found
+
     def _call_server(self, name: str, arguments: Sequence[Any], spec: str, result: Any) -> Any:
         return (_ACTIVE.get() or self)._guard(
             lambda connection: connection.call(SERVER, name, arguments, result), spec, ""
@@ -301,9 +309,12 @@ class PluginProcess:
         _, limit, rest = self._call
         if self._limits.total is not None and rest <= limit:
             why = f"all calls of the run took longer than {self._limits.total / api.SECOND:g} s"
+            flag = "--run-timeout"
         else:
             why = f"took longer than {limit / api.SECOND:g} s"
-        return LimitExceeded(plugin, hook, f"{why} and was ended", "too-slow")
+            flag = "--decision-timeout" if hook else ""  # No flag sets the time to load.
+        remedy = f" ({flag} raises the limit)" if self._limits.has_flags and flag else ""
+        return LimitExceeded(plugin, hook, f"{why} and was ended{remedy}", "too-slow")
 
     def _connect(self) -> "_ProcessConnection":
         if self._connection is None:

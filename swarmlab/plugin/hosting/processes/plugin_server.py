@@ -73,6 +73,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     Call,
     CallError,
     InstalledPlugins,
+    LibraryImports,
     LoadedPlugin,
     LoadedStrategy,
     PluginConnection,
@@ -154,6 +155,8 @@ class PluginServer(PluginConnection):
         self._seconds = 0.0
         #: The manager's version of the plugin API, which code without a version gets.
         self._api = API
+        #: The modules that it has had from the start.
+        self._inherited = set(sys.modules)
 
     def run(self) -> None:
         """Answer calls until the manager ends."""
@@ -284,6 +287,14 @@ class PluginServer(PluginConnection):
     def read_code(self, specs: tuple[str, ...]) -> dict[bytes, bytes]:
         sources = read_code(specs, list_imported_modules().values())
         return {os.fsencode(path): source for path, source in sources.items()}
+
+    def list_libraries(self) -> LibraryImports:
+        found = list_imported_modules(self._inherited)
+        return LibraryImports(
+            modules={name: os.fsencode(file) for name, file in found.items()},
+            path=tuple(map(os.fsencode, sys.path)),
+            environment=dict(os.environb),
+        )
 
     def describe_strategy(self, spec: str, source: bytes) -> LoadedStrategy:
         """Load the strategy class of `spec`, as `load_strategy_class`. `source`: instead of the present file."""

@@ -174,6 +174,20 @@ class ForkRequest(api.Value, frozen=True, kw_only=True, tag="fork"):
     #: Files that it may read, if it is confined.
     files: tuple[str, ...] | None = None
     checkout: Checkout | None = None
+    #: Start a further fork server instead. A file with its `LibraryImports` comes after the connection.
+    preloads: bool = False
+
+
+class LibraryImports(api.Value, frozen=True, kw_only=True):
+    """The modules that a plugin server has imported, and all that is needed to import them again."""
+
+    #: {name: file}, in the order of their imports.
+    modules: Mapping[str, bytes]
+    #: `sys.path` and the environment, which a plugin may have set for them.
+    path: tuple[bytes, ...]
+    environment: Mapping[bytes, bytes]
+    #: As for `freeze_process`.
+    sources: Mapping[bytes, bytes] = {}
 
 
 class WaitRequest(api.Value, frozen=True, kw_only=True, tag="wait"):

@@ -236,7 +236,7 @@ def test_decisions_that_the_process_has_made_up_are_refused(turn, message, tmp_p
 @pytest.mark.parametrize(
     ("statement", "error", "message"),
     [
-        ("while True: pass", LimitExceeded, "took longer than 1 s and was ended; after 0"),
+        ("while True: pass", LimitExceeded, r"took longer than 1 s and was ended \(--decision-timeout .*\); after 0"),
         ("import os; os._exit(3)", PluginError, "ended its process"),
         ("turn.every(60)", PluginError, r"every\(60\), wanted: nanoseconds, at least 1 ms"),
         ("turn.reserve(turn.waiting[0], turn.now + 1)", PluginError, "timers in a row were less than 1 ms apart"),
