@@ -3,7 +3,7 @@
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +28,7 @@ _START = 1 << 16
 _ENDINGS = (".json", ".yaml", ".yml")
 #: The settings of dashboards and proxies have `services`, too, but none of these keys.
 _SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include)["']? *:""")
+_COMPOSE_NAME = re.compile(r"(docker-compose|compose|docker-stack)([._-].*)?\.ya?ml", re.IGNORECASE)
 
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
@@ -61,12 +62,38 @@ def find_manifests(folder: Path) -> Iterator[Path]:
 
 def find_stacks(path: Path) -> list[Path]:
     """Return the stack files that a glob matches, or those in a directory and below it that are not hidden."""
-    files = expand_glob(path) if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
-    return [
-        file
-        for file in files
-        if is_stack(start := _read_start(file)) and (_SERVICE_KEY.search(start) or ".override." in file.name)
-    ]
+    return [file for file in _list_visible(path) if _is_stack_file(file)]
+
+
+def find_doubtful_stacks(path: Path) -> list[Path]:
+    """Return the files that `find_stacks` leaves out, although their names or some keys are those of a stack."""
+    found = []
+    for file in _list_visible(path):
+        start = _read_start(file)
+        is_named_so = has_compose_name(file) or file.stem.endswith("stack")
+        has_keys = is_stack(start) or (_SERVICE_KEY.search(start) and not is_kubernetes(start))
+        if plain_name(file).endswith((".yml", ".yaml")) and (is_named_so or has_keys) and not _is_stack_file(file):
+            found.append(file)
+    return found
+
+
+def has_compose_name(file: Path) -> bool:
+    """Return whether a file has a standard name, such as `compose.yaml` or `docker-compose.prod.yml`."""
+    return _COMPOSE_NAME.fullmatch(file.name) is not None
+
+
+def has_service_keys(file: Path) -> bool:
+    """Return whether a file has a key such as `image` or `deploy` outside of comments."""
+    return _SERVICE_KEY.search(re.sub("#.*", "", _read_start(file))) is not None
+
+
+def _list_visible(path: Path) -> Iterable[Path]:
+    return expand_glob(path) if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
+
+
+def _is_stack_file(file: Path) -> bool:
+    start = _read_start(file)
+    return is_stack(start) and bool(_SERVICE_KEY.search(start) or ".override." in file.name or has_compose_name(file))
 
 
 def _walk_documents(folder: Path) -> Iterator[Path]:
@@ -75,7 +102,7 @@ def _walk_documents(folder: Path) -> Iterator[Path]:
             # The data of a container often lies beside its stack, and belongs to another user.
             if not (file.name.startswith(".") or file.is_symlink()) and os.access(file, os.R_OK | os.X_OK):
                 yield from _walk_documents(file)
-        elif _is_document(file):
+        elif _is_document(file) or (has_compose_name(file) and file.is_file()):
             yield file
 
 

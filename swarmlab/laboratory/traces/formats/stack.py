@@ -25,9 +25,10 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.stack_directory import (
     find_conflicts,
     find_overrides,
-    format_skip,
+    is_production,
     name_stacks,
     select_stacks,
+    suggest_workloads,
 )
 from swarmlab.laboratory.traces.generators import MAX_TASKS
 from swarmlab.laboratory.traces.text_files import is_glob
@@ -78,11 +79,11 @@ def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
 
 
 def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) -> dict[Path, _ReadStack]:
-    """Return the stack of each file. One error names all files that are in the way, and the setting that skips them."""
+    """Return the stack of each file. One error names all files that are in the way, and offers other workloads."""
     has_many, skip = path.is_dir() or is_glob(path), options.get("skip", "")
     if skip and not has_many:
         raise api.InvalidSpec(f"{path}: skip={skip} on a single file, wanted: a directory or a glob")
-    files = select_stacks(path, skip) if has_many else [path]
+    files = select_stacks(path, skip, report) if has_many else [path]
     if len(files) == 1:
         overrides = options["override"].split(",") if "override" in options else []
         name = name_stacks(files)[files[0]] if skip else stack_name(str(files[0]))
@@ -98,21 +99,26 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
     for file, name in names.items():
         overrides = [str(other) for other, base in merged.items() if base == file]
         if len(overrides) > 1:
-            errors |= {Path(other): f"{other}: it is one of several overrides of {file}" for other in overrides[1:]}
+            errors |= {Path(other): f"{other}: it is one of several overrides of {file}" for other in overrides}
+            overrides = []
         elif overrides:
-            report.note(f"{overrides[0]} names no image, so it is merged into {file}; ?skip= leaves it out")
+            report.note(f"{overrides[0]} names no image, so it is merged into {file}")
         try:
-            stacks[file] = _read_services(file, name, overrides[:1], report)
+            stacks[file] = _read_services(file, name, overrides, report)
         except api.InvalidSpec as error:
             errors[file] = str(error)
-    errors |= find_conflicts({file: stack for file, (stack, _) in stacks.items()})
+    conflicts = find_conflicts({file: stack for file, (stack, _) in stacks.items()})
+    errors |= {file: f"{file}: {conflict.reason}" for file, conflict in conflicts.items()}
     if not errors:
         return stacks
+    bases = merged | {file: conflict.base for file, conflict in conflicts.items() if conflict.base}
+    choices = {}
+    for file, base in bases.items():
+        if file in errors and base not in errors and (file in merged or is_production(file, files)):
+            choices[base] = [other for other in bases if bases[other] == base]
+    unusable = [*errors, *(file for file, base in merged.items() if base in errors)]
     lines = [f"{path}: {len(errors)} of {len(files)} stack files cannot be used:", *map("  {}".format, errors.values())]
-    if others := [file for file in files if file not in errors]:
-        patterns = ",".join(filter(None, [skip, *format_skip(list(errors), others)]))
-        lines.append(f"Fix them, or leave out those that you do not deploy: 'stack:{path}?skip={patterns}'")
-    raise api.InvalidSpec("\n".join(lines))
+    raise api.InvalidSpec("\n".join([*lines, *suggest_workloads(path, skip, files, unusable, choices)]))
 
 
 def _read_services(path: Path, name: str, overrides: list[str], report: SkippedRows) -> _ReadStack:

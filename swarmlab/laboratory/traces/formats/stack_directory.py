@@ -1,35 +1,55 @@
 """Selects and names the stack files of a directory or glob, and finds those that cannot run together."""
 
 import re
+import shlex
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
+from os.path import commonpath
 from pathlib import Path
+from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.formats.compose.stack_file import Stack, load_document, stack_name
 from swarmlab.formats.notation.errors import CommandError
-from swarmlab.laboratory.traces.documents import find_stacks
-from swarmlab.laboratory.traces.trace import STACK_WORDS, join_names
+from swarmlab.laboratory.traces.documents import find_doubtful_stacks, find_stacks, has_compose_name, has_service_keys
+from swarmlab.laboratory.traces.trace import STACK_WORDS, SkippedRows, join_names
 
 _IMAGE_KEYS = frozenset({"image", "build", "extends"})
 #: Such an override is seldom deployed, so it counts as a variant, about which the user decides.
 _NOT_DEPLOYED = re.compile(r"[._-](dev|development|local|debug|test|ci|staging)$")
+_PRODUCTION = re.compile(r"(^|[._/-])(prod|production|prd)[._/-]", re.IGNORECASE)
 
 
-def select_stacks(path: Path, skip: str) -> list[Path]:
+class StackConflict(NamedTuple):
+    """Why a stack cannot run beside another one."""
+
+    reason: str
+    #: The other file, if this one is a variant of it.
+    base: Path | None = None
+
+
+def select_stacks(path: Path, skip: str, report: SkippedRows) -> list[Path]:
     """Return the stack files, without those that a pattern of the setting `skip` matches.
+
+    `report` gets the files that resemble a stack, but are none.
 
     Raises:
         InvalidSpec: A pattern matches no file, or no file is left.
     """
-    files, skipped = find_stacks(path), set[Path]()
+    files, doubtful, skipped = find_stacks(path), find_doubtful_stacks(path), set[Path]()
     for pattern in filter(None, map(str.strip, skip.split(","))):
-        if not (matches := [file for file in files if _is_match(file, pattern)]):
+        if not (matches := [file for file in (*files, *doubtful) if _is_match(file, pattern)]):
             raise api.InvalidSpec(
                 f"{path}: skip={pattern} matches no stack file, wanted: {join_names(map(str, files))}"
             )
         skipped.update(matches)
-    if len(skipped) == len(files):
+    for file in doubtful:
+        if file not in skipped:
+            [pattern] = format_skip([file], files)
+            add = report.doubt if has_compose_name(file) and has_service_keys(file) else report.note
+            add(f"{file} is left out, wanted: a top-level key `services` with images; fix it, or add ?skip={pattern}")
+    if skipped.issuperset(files):
         raise api.InvalidSpec(f"{path}: no stack file{' is left' if files else ''}, wanted: a YAML file with services")
     return [file for file in files if file not in skipped]
 
@@ -94,34 +114,76 @@ def _read_definitions(file: Path) -> dict[str, bool]:
         return {}  # Reading it as a stack reports the error.
 
 
-def find_conflicts(stacks: Mapping[Path, Stack]) -> dict[Path, str]:
-    """Return {file: reason} for stacks without which the others can run on one swarm."""
+def is_production(file: Path, files: Collection[Path]) -> bool:
+    """Return whether the path of one of the files names production, below the directory that they share."""
+    return _PRODUCTION.search(str(file).removeprefix(commonpath(list(files)))) is not None
 
-    def rank(file: Path) -> tuple[int, bool, bool]:
+
+def find_conflicts(stacks: Mapping[Path, Stack]) -> dict[Path, StackConflict]:
+    """Return the stacks without which the others can run on one swarm."""
+
+    def rank(file: Path) -> tuple[bool, bool, int, bool, bool]:
         is_for_swarm = "stack" in file.stem or "swarm" in file.stem
-        return len(file.parts), bool(_strip_name(file)), not is_for_swarm
+        is_in_production = _PRODUCTION.search(f"{file.parent.name}/")
+        is_for_tests = bool(_NOT_DEPLOYED.search(file.stem))
+        return is_for_tests, not is_in_production, len(file.parts), bool(_strip_name(file)), not is_for_swarm
 
     conflicts, kept = {}, list[Path]()
     for file in sorted(stacks, key=lambda file: (rank(file), file.with_suffix(""))):
-        reasons = (_explain_conflict(file, other, stacks) for other in kept)
-        if reason := next(filter(None, reasons), ""):
-            conflicts[file] = f"{file}: {reason}"
+        found = (_find_conflict(file, other, stacks) for other in kept)
+        if conflict := next(filter(None, found), None):
+            conflicts[file] = conflict
         else:
             kept.append(file)
     return conflicts
 
 
-def _explain_conflict(file: Path, other: Path, stacks: Mapping[Path, Stack]) -> str:
+def suggest_workloads(
+    path: Path, skip: str, files: Sequence[Path], unusable: Sequence[Path], choices: Mapping[Path, Sequence[Path]]
+) -> list[str]:
+    """Return the lines of an error that offer workloads; none if these would lose a production file.
+
+    Args:
+        path: The directory or glob.
+        skip: Its setting.
+        files: All its stack files.
+        unusable: Those to leave out.
+        choices: {file: its overrides, of which the user has to choose one}
+    """
+    named = [*choices, *chain.from_iterable(choices.values())]
+    if any(is_production(file, files) for file in unusable if file not in named):
+        return []
+    skipped = list(dict.fromkeys([*unusable, *named]))
+    others = [file for file in files if file not in skipped]
+    patterns = ",".join(filter(None, [skip, *format_skip(skipped, others)]))
+    rest = [f"stack:{path}?skip={patterns}"] if others else []
+    if not choices:
+        return [f"Fix them, or leave out those that you do not deploy: {shlex.quote(each)}" for each in rest]
+    names, sources = name_stacks([*others, *choices]), dict[Path, list[str]]()
+    for base, overrides in choices.items():
+        name = "" if names[base] == stack_name(str(base)) else f"&name={names[base]}"
+        production_first = sorted(overrides, key=lambda file: not is_production(file, files))
+        sources[base] = [f"{base}?override={file}{name}" for file in production_first]
+    lines = ["Choose the override that you deploy; override=A,B merges several:"]
+    first = {base: own[0] for base, own in sources.items()}
+    for base, own in sources.items():
+        for source in own:
+            workload = " + ".join([*rest, *(first | {base: source}).values()])
+            lines.append(f"  {shlex.quote(workload)}")
+    return list(dict.fromkeys(lines))
+
+
+def _find_conflict(file: Path, other: Path, stacks: Mapping[Path, Stack]) -> StackConflict | None:
     own, rival = stacks[file], stacks[other]
     is_named_alike = not _strip_name(other) or file.name.partition(".")[0] == other.name.partition(".")[0]
     is_variant = file.parent == other.parent and is_named_alike and _list_services(own) & _list_services(rival)
     if is_variant or own.name.lower() == rival.name.lower():
-        return f"it looks like a variant of {other} ('{other}?override={file}' merges them)"
+        return StackConflict(f"it looks like a variant of {other} ('{other}?override={file}' merges them)", other)
     taken = _map_ports(rival)
     for port, mode in _map_ports(own).items():
         if port in taken and api.PublishMode.INGRESS in (mode, taken[port]):
-            return f"{other} also publishes port {port[0]}"
-    return ""
+            return StackConflict(f"{other} also publishes port {port[0]}")
+    return None
 
 
 def _list_services(stack: Stack) -> set[str]:

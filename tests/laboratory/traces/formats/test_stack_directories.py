@@ -1,5 +1,6 @@
 """A directory or a glob of stack files as a workload."""
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -159,7 +160,7 @@ def test_an_override_with_any_name_adds_no_service_but_a_second_one_is_refused()
     write({"001-shop.yml": WEB, "011-proxy.yml": more, "other/b.yml": more})
     assert (list_services("lab"), len(open_trace("lab"))) == (["001-shop_web", "b_web"], 6)
     write({"012-more.yml": more})
-    with pytest.raises(InvalidSpec, match=r"several overrides of lab/001-shop.yml\n.*skip=012-more.yml"):
+    with pytest.raises(InvalidSpec, match=r"several overrides of lab/001-shop.yml"):
         open_trace("lab")
 
 
@@ -182,3 +183,69 @@ def test_an_override_for_development_is_not_merged():
     write({"compose.yml": WEB, "compose.dev.yml": "services: {web: {deploy: {replicas: 1}}}"})
     with pytest.raises(InvalidSpec, match="looks like a variant"):
         open_trace("lab")
+
+
+def list_offers():
+    with pytest.raises(InvalidSpec) as error:
+        open_trace("lab")
+    return [shlex.split(line)[0] for line in str(error.value).splitlines() if line.startswith("  '")]
+
+
+def scaled(replicas, more=""):
+    return f"services: {{web: {{{more}deploy: {{replicas: {replicas}}}}}}}"
+
+
+@pytest.mark.parametrize("image", ["", "image: web, "])
+@pytest.mark.parametrize("others", [{}, {"b.yml": WEB}])
+def test_each_override_is_offered_and_production_is_first(image, others):
+    write({"a/compose.yml": WEB, "a/compose.prod.yml": scaled(6, image), **others})
+    write({"a/compose.override.yml": scaled(2), "a/compose.dev.yml": scaled(3)})
+    assert [len(open_trace(each)) - len(others) for each in list_offers()] == [6, 2, 3]
+
+
+def test_an_offer_keeps_the_names_and_the_production_files_of_all_stacks():
+    for folder, count in ("a", 10), ("b", 20):
+        write({f"{folder}/app.yml": WEB, f"{folder}/eu.yml": scaled(2), f"{folder}/prod.yml": scaled(count)})
+    assert [len(open_trace(each)) for each in list_offers()] == [30, 22, 12]
+    assert list_services(list_offers()[0]) == ["a-app_web", "b-app_web"]
+
+
+@pytest.mark.parametrize(
+    ("files", "skipped"),
+    [
+        ({"compose.dev.yml": WEB, "compose.prod.yml": WEB}, "compose.dev.yml'"),
+        ({"dev/compose.yml": PUBLISHED, "prod/compose.yml": PUBLISHED}, "dev/compose.yml'"),
+        ({"a.yml": WEB, "b.prod.yml": scaled("many", "image: b, ")}, ""),
+        ({"x/a.yml": WEB, "b.yml": WEB, "b.prod.yml": scaled("many")}, ""),
+        ({"a.yml": WEB, "a.prod.yml": scaled(2), "a.dev.yml": scaled(3)}, "a.dev.yml'"),
+    ],
+)
+def test_no_hint_skips_a_production_file(files, skipped):
+    write(files)
+    with pytest.raises(InvalidSpec) as error:
+        open_trace("lab")
+    assert str(error.value).partition("?skip=")[2] == skipped
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "kind"),
+    [
+        ("b/docker-compose.yml", "service: {db: {image: db}}", "doubts"),
+        ("b/compose.yaml", "# image: db", "notes"),
+        ("b/compose.yaml", "", "notes"),
+        ("b/stack.yml", "no stack", "notes"),
+        ("billing.yml", "service: {db: {image: db}}", "notes"),
+        ("ports.yml", "services: {web: {ports: [80]}}", "notes"),
+    ],
+)
+def test_a_file_that_resembles_a_stack_is_named(name, text, kind):
+    write({"a.yml": WEB, name: text, "rules.yml": "groups: []", "package.json": '{"build": 1}'})
+    write({"x/y/pod.yml": "apiVersion: v1\nimage: a"})
+    [remark] = open_trace("lab").about[kind]
+    assert remark.startswith(f"lab/{name} is left out")
+    assert kind not in open_trace(f"lab{remark.split()[-1]}").about
+
+
+def test_an_override_with_a_compose_name_needs_no_image_or_deploy_key():
+    write({"compose.yml": WEB, "compose.prod.yml": "services: {web: {scale: 4}}"})
+    assert len(open_trace("lab")) == 4
