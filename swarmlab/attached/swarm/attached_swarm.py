@@ -28,6 +28,7 @@ from swarmlab.edges.loop_driver import new_seed
 from swarmlab.framework.component import Event, effect_handler
 from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
 from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 
 #: Seconds between two readings of a kind, if no event comes. Tasks have no events in Docker's API.
@@ -96,6 +97,8 @@ class AttachedSwarm(AttachedCluster):
         self._reading = asyncio.Lock()
         #: {image: why it cannot be read}
         self.image_errors: Mapping[str, str] = {}
+        #: Images that were not looked up, since their services could not move.
+        self._skipped_images = set[str]()
 
     @property
     def description(self) -> str:
@@ -181,8 +184,13 @@ class AttachedSwarm(AttachedCluster):
         return await self._connection.read((api.Node, api.Service) if self.core.is_moving else (api.Node,))
 
     async def _read_registries(self) -> None:
-        await self._images.read_registries(self.core.view.nodes())
+        movable = list_movable_images(self.core.view.services())
+        skipped = self._mirror.images - movable - self._images.facts.keys()
+        await self._images.read_registries(movable, self.core.view.nodes())
         self._apply_images()
+        if self._skipped_images & movable:
+            self.core.plan_again()
+        self._skipped_images = skipped
 
     async def _follow_registries(self) -> None:
         """Look up new images. A slow registry must not delay the readings of the swarm."""

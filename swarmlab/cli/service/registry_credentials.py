@@ -8,6 +8,9 @@ from swarmlab import api
 from swarmlab.cli.output.formats import print_line
 from swarmlab.formats.notation.errors import InvalidInput
 
+#: A credential helper may prompt for a passphrase.
+_HELPER_SECONDS = 120.0
+
 
 def with_registry_credentials(spec: api.ServiceSpec) -> api.ServiceSpec:
     """Return `spec` with the credentials for the registry of its image. Without any, print a warning."""
@@ -26,13 +29,14 @@ def with_registry_credentials(spec: api.ServiceSpec) -> api.ServiceSpec:
 @cache
 def _read_credentials(registry: str) -> str:
     """Return the credentials as Engines take them in the header `X-Registry-Auth`. Without any, warn and return ""."""
-    from docker import auth, errors
+    from docker import auth
+
+    from swarmlab.edges.docker.logins import read_login
 
     try:
-        found = auth.load_config().resolve_authconfig(registry) or {}
-    except (errors.DockerException, ValueError, OSError) as error:
+        fields = read_login(registry, _HELPER_SECONDS)
+    except api.ExecutorError as error:
         raise InvalidInput(f"--with-registry-auth: the credentials of docker login cannot be read: {error}") from error
-    fields = {name.lower(): value for name, value in found.items() if value}
     if not fields.keys() & {"password", "identitytoken"}:
         print_line(f"Warning: no credentials for {registry}; store them with: docker login {registry}", error=True)
         return ""

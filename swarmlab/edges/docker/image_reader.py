@@ -4,7 +4,7 @@ import asyncio
 import math
 import os
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from swarmlab import api
@@ -12,7 +12,9 @@ from swarmlab.api.images import is_image_id, is_pinned, registry_of
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
 from swarmlab.formats.docker_json.tasks import image_facts_from_json
-from swarmlab.scheduling.facts.constraint import ARCHITECTURES
+
+if TYPE_CHECKING:
+    from swarmlab.edges.docker.registry import RegistryBackoff
 
 #: The hosts of the registries that may be contacted, separated by commas. Unset: all.
 REGISTRIES_VARIABLE = "SWARMLAB_REGISTRIES"
@@ -36,6 +38,8 @@ class ImageReader:
         #: {image: (its facts or the Engine's HTTP status, when that expires)}
         self._local: dict[str, tuple[api.ImageFacts | int, float]] = {}
         self._remote = {} if lookups is None else lookups
+        #: By registry.
+        self._backoffs: dict[str, RegistryBackoff] = {}
 
     @property
     def facts(self) -> dict[str, api.ImageFacts]:
@@ -67,14 +71,13 @@ class ImageReader:
         except EngineApiError as error:
             return error.status
 
-    async def read_registries(self, nodes: Iterable[api.Node]) -> None:
-        """Look up the images that the Engine lacks or a proxy withholds, for the architectures of these nodes."""
+    async def read_registries(self, images: Collection[str], nodes: Iterable[api.Node]) -> None:
+        """Look up those of the images that the Engine lacks or a proxy withholds, for the nodes' platforms."""
         now = asyncio.get_running_loop().time()
-        lacking = (name for name, (found, _) in self._local.items() if found in (403, 404))
+        lacking = (name for name, (found, _) in self._local.items() if found in (403, 404) and name in images)
         if not (due := [name for name in lacking if self._remote.get(name, ("", now))[1] <= now]):
             return
-        platforms = (node.description.platform for node in nodes if node.description is not None)
-        architectures = {_to_image_architecture(each.architecture) for each in platforms if each is not None}
+        platforms = {node.description.platform for node in nodes if node.description and node.description.platform}
         try:
             settings = (await self._engine.get_json("/info")).get("RegistryConfig") or {}
         except EngineApiError:  # A proxy withholds it. Then registries need TLS.
@@ -86,7 +89,7 @@ class ImageReader:
         async def look_up(name: str) -> None:
             async with slots:
                 try:
-                    found = unreachable.get(registry_of(name)) or await _look_up(name, architectures, settings)
+                    found = unreachable.get(registry_of(name)) or await self._look_up(name, platforms, settings)
                 except api.ExecutorError as error:
                     found = str(error)
                     if error.temporary:
@@ -98,21 +101,24 @@ class ImageReader:
                 found = api.ImageFacts(tuple(sorted({*known.volumes, *new.volumes})), new.has_health_check)
             self._remote[name] = found, math.inf if is_final else now + REGISTRY_SECONDS
 
-        async with asyncio.TaskGroup() as group:
-            for name in due:
-                group.create_task(look_up(name))
+        # One lookup shows whether a registry needs a back-off, before the others begin.
+        first = {registry_of(name): name for name in due}.values()
+        for names in (first, [name for name in due if name not in first]):
+            async with asyncio.TaskGroup() as group:
+                for name in names:
+                    group.create_task(look_up(name))
 
+    async def _look_up(
+        self, image: str, platforms: Collection[api.Platform], settings: Mapping[str, Any]
+    ) -> api.ImageFacts:
+        if is_image_id(image):
+            raise api.ExecutorError("no registry has the id of an image")
+        registry, allowed = registry_of(image), os.environ.get(REGISTRIES_VARIABLE)
+        if allowed is not None and {registry, registry.partition(":")[0]}.isdisjoint(
+            map(str.strip, allowed.split(","))
+        ):
+            raise api.ExecutorError(f"{REGISTRIES_VARIABLE} does not list {registry}")
+        from swarmlab.edges.docker.registry import RegistryBackoff, read_image_facts  # slow to import
 
-def _to_image_architecture(name: str) -> str:
-    return "arm" if name.startswith("armv") else ARCHITECTURES.get(name, name)
-
-
-async def _look_up(image: str, architectures: Collection[str], settings: Mapping[str, Any]) -> api.ImageFacts:
-    if is_image_id(image):
-        raise api.ExecutorError("no registry has the id of an image")
-    registry, allowed = registry_of(image), os.environ.get(REGISTRIES_VARIABLE)
-    if allowed is not None and {registry, registry.partition(":")[0]}.isdisjoint(map(str.strip, allowed.split(","))):
-        raise api.ExecutorError(f"{REGISTRIES_VARIABLE} does not list {registry}")
-    from swarmlab.edges.docker.registry import read_image_facts  # slow to import
-
-    return await asyncio.to_thread(read_image_facts, image, architectures, settings)
+        backoff = self._backoffs.setdefault(registry, RegistryBackoff())
+        return await asyncio.to_thread(read_image_facts, image, platforms, settings, backoff)

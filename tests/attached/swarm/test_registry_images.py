@@ -3,7 +3,9 @@
 import asyncio
 import hashlib
 import json
+import os
 from base64 import b64encode
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -14,9 +16,13 @@ from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
 from attached.swarm.test_attached_swarm import attach_to
 
 from swarmlab import api
-from swarmlab.edges.docker import Engine, image_reader
-from swarmlab.edges.docker.registry import read_image_facts
+from swarmlab.attached.swarm.swarm_core import SwarmCore
+from swarmlab.edges.docker import Engine, image_reader, registry
+from swarmlab.edges.docker.logins import read_login
+from swarmlab.edges.docker.registry import RegistryBackoff, read_image_facts
+from swarmlab.formats.docker_json import service_from_json
 from swarmlab.laboratory.traces.formats.docker_swarm import read_swarm
+from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 
 LOGIN = b64encode(b"owner:secret").decode()
 
@@ -25,6 +31,7 @@ class FakeRegistry:
     def __init__(self):
         self.documents, self.requests = {}, []
         self.host = self.challenge = self.storage = ""
+        self.redirected, self.token, self.limited = "/blobs/", "good", None
 
     def add(self, document):
         data = json.dumps(document).encode()
@@ -42,11 +49,13 @@ class FakeRegistry:
     async def respond(self, request):
         given = request.headers.get("Authorization", "")
         self.requests.append((request.method, given))
+        if self.limited and self.limited in request.path:
+            return web.Response(status=429, headers={"Retry-After": "900"})
         if request.path == "/token":
             return web.json_response({"token": "good" if given == f"Basic {LOGIN}" else "anonymous"})
-        if self.challenge and given != ("Bearer good" if "Bearer" in self.challenge else f"Basic {LOGIN}"):
+        if self.challenge and given != (f"Bearer {self.token}" if "Bearer" in self.challenge else f"Basic {LOGIN}"):
             return web.Response(status=401, headers={"WWW-Authenticate": self.challenge})
-        if self.storage and "/blobs/" in request.path:
+        if self.storage and self.redirected in request.path:
             return web.Response(status=307, headers={"Location": f"http://{self.storage}{request.path}"})
         if (data := self.documents.get(request.path.rpartition("/")[2])) is None:
             return web.Response(status=404)
@@ -68,8 +77,9 @@ async def registries(tmp_path, monkeypatch):
         yield own, other
 
 
-async def read_volumes(image, *architectures, **settings):
-    return (await asyncio.to_thread(read_image_facts, image, architectures, settings)).volumes
+async def read_volumes(image, *architectures, backoff=None, **settings):
+    platforms = [api.Platform(architecture=each, os="linux") for each in architectures]
+    return (await asyncio.to_thread(read_image_facts, image, platforms, settings, backoff or RegistryBackoff())).volumes
 
 
 @pytest.mark.parametrize("challenge", ["", 'Basic realm="x"', 'Bearer realm="http://{}/token",service="x"'])
@@ -89,17 +99,17 @@ async def test_another_host_cannot_request_the_credentials(registries, role, mon
         monkeypatch.setenv(name, "unrelated")
     other.challenge, own.storage = 'Basic realm="x"', other.host
     own.challenge = f'Bearer realm="http://{other.host}/token"' if role == "token service" else ""
-    with pytest.raises(api.ExecutorError, match="status 401; try 'docker login"):
+    error = "redirects to localhost, which .* 401$" if role == "storage" else "status 401; try 'docker login"
+    with pytest.raises(api.ExecutorError, match=error):
         await read_volumes((other if role == "registry" else own).push("1"))
     assert {given for _, given in other.requests} == {""}
 
 
-@pytest.mark.filterwarnings("ignore:docker-credential-absent not installed")
 async def test_without_its_credential_helper_a_lookup_is_anonymous(registries, tmp_path):
     own, _ = registries
     own.challenge = f'Bearer realm="http://{own.host}/token"'
     (tmp_path / "config.json").write_text('{"credsStore": "absent"}')
-    with pytest.raises(api.ExecutorError, match="status 401; try 'docker login"):
+    with pytest.raises(api.ExecutorError, match="status 401; docker-credential-absent cannot be run"):
         await read_volumes(own.push("1"))
     assert own.requests[-1] == ("HEAD", "Bearer anonymous")
 
@@ -110,7 +120,7 @@ async def test_the_architectures_of_the_nodes_count(registries):
     variants = [{"digest": own.add_manifest(f"/{name}"), "platform": {"architecture": name}} for name in names]
     image = f"{own.push('1')}@{own.add({'manifests': variants})}"
     assert await read_volumes(image, "amd64", "arm64") == ("/amd64", "/arm64")
-    with pytest.raises(api.ExecutorError, match="no image for riscv64"):
+    with pytest.raises(api.ExecutorError, match="no image for linux/riscv64"):
         await read_volumes(image, "riscv64")
 
 
@@ -144,7 +154,7 @@ async def test_a_known_volume_survives_a_failed_lookup_and_a_moved_tag(registrie
         await reader.read_engine([image])
         for change in (lambda: None, own.documents.clear, lambda: own.push("1", "/new")):
             change()
-            await reader.read_registries(())
+            await reader.read_registries([image], ())
             found.append(reader.facts[image].volumes)
         await engine.close()
     assert found == [("/data",), ("/data",), ("/data", "/new")]
@@ -180,3 +190,122 @@ async def test_the_engine_is_read_again_only_after_a_while(seconds, requests, mo
     for _ in range(2):
         await reader.read_engine(["db"])
     assert engine.get_json.await_count == requests
+
+
+@pytest.mark.parametrize(
+    ("machine", "offered", "wanted"),
+    [
+        ("x86_64", "windows/amd64 linux/amd64/v3 linux/amd64", "linux/amd64"),
+        ("x86_64", "linux/amd64/v2 linux/arm64", "linux/amd64/v2"),
+        ("aarch64", "linux/arm/v7 linux/arm64/v8 linux/arm64/v9", "linux/arm64/v8"),
+        ("armv7l", "linux/arm/v5 linux/arm/v6 linux/arm/v7", "linux/arm/v7"),
+        ("armv6l", "linux/arm/v5 linux/arm/v7", "linux/arm/v5"),
+        ("arm", "linux/arm/v6 linux/arm/v7", "linux/arm/v7"),
+        ("armv6l x86_64", "linux/arm/v7 linux/amd64", "linux/amd64"),
+    ],
+)
+async def test_only_the_manifest_that_a_node_pulls_is_read(registries, machine, offered, wanted):
+    own, index = registries[0], []
+    for name in offered.split():
+        platform = dict(zip(("os", "architecture", "variant"), name.split("/"), strict=False))
+        index.append({"digest": own.add_manifest(f"/{name}"), "platform": platform})
+    assert await read_volumes(f"{own.host}/app@{own.add({'manifests': index})}", *machine.split()) == (f"/{wanted}",)
+    assert len(own.requests) == 3
+
+
+async def test_the_target_of_a_redirect_gets_only_its_anonymous_token(registries):
+    own, other = registries
+    own.challenge, own.storage, own.redirected = 'Basic realm="x"', other.host, "/v2/"
+    other.challenge, other.token = f'Bearer realm="http://{other.host}/token"', "anonymous"
+    other.documents = own.documents
+    assert await read_volumes(own.push("1", "/data")) == ("/data",)
+    assert {given for _, given in other.requests} == {"", "Bearer anonymous"}
+
+
+@pytest.mark.parametrize(("limited", "requests"), [("/v2/", 1), ("/token", 2)])
+async def test_a_rate_limit_stops_the_requests_until_it_ends(registries, tmp_path, monkeypatch, limited, requests):
+    own, _ = registries
+    cached, images = f"{own.host}/app@{own.add_manifest()}", [own.push(tag) for tag in "abcdef"]
+    await read_volumes(cached)
+    own.limited, own.challenge, own.requests = limited, f'Bearer realm="http://{own.host}/token"', []
+    monkeypatch.setattr(image_reader, "REGISTRY_SECONDS", 0)
+    images.append(cached)
+    swarm, seen = create_swarm(**dict(zip("abcdefg", images, strict=True))), []
+    async with model_engine(tmp_path, swarm) as address:
+        reader = image_reader.ImageReader(engine := Engine(address))
+        await reader.read_engine(images)
+        for seconds in 0, 899, 900:
+            monkeypatch.setattr(registry, "time", SimpleNamespace(monotonic=lambda now=seconds: now))
+            await reader.read_registries(images, ())
+            own.limited = None
+            seen.append((len(own.requests), sum("429" in why for why in reader.errors.values())))
+        await engine.close()
+    assert (seen[:2], len(reader.facts)) == ([(requests, 6)] * 2, 7)
+
+
+@pytest.fixture
+def helper(registries, tmp_path, monkeypatch):
+    """The file of the credential helper."""
+    config = json.loads((tmp_path / "config.json").read_text())
+    (tmp_path / "config.json").write_text(json.dumps(config | {"credsStore": "mine"}))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    (file := tmp_path / "docker-credential-mine").touch(0o700)
+    return file
+
+
+async def test_a_credential_helper_that_hangs_is_run_once(registries, helper, monkeypatch):
+    own, backoff = registries[0], RegistryBackoff()
+    own.challenge = 'Basic realm="x"'
+    monkeypatch.setattr(registry, "read_login", lambda name, _: read_login(name, 0.1))
+    for script in "exec sleep 1000", "exit 1":
+        helper.write_text(f"#!/bin/sh\n{script}")
+        with pytest.raises(api.ExecutorError, match="401; docker-credential-mine has not answered within"):
+            await read_volumes(own.push("1"), backoff=backoff)
+
+
+async def test_the_answers_of_a_credential_helper(registries, helper):
+    helper.write_text("#!/bin/sh\necho credentials not found in native keychain; exit 1")
+    assert read_login(registries[0].host, 60)["password"] == "secret"
+    helper.write_text("""#!/bin/sh\necho '{"Username": "<token>", "Secret": "t"}'""")
+    assert read_login("docker.io", 60) == {"serveraddress": "https://index.docker.io/v1/", "identitytoken": "t"}
+    helper.write_text("""#!/bin/sh\necho '{"Username": "u", "Secret": "p"}'""")
+    assert read_login("a.test", 60) == {"serveraddress": "a.test", "username": "u", "password": "p"}
+    helper.write_text("#!/bin/sh\necho secret; exit 3")
+    with pytest.raises(api.ExecutorError, match=r"no login for a.test \(exit code 3\)$"):
+        read_login("a.test", 60)
+
+
+HOST_PORT = {"EndpointSpec": {"Ports": [{"PublishedPort": 80, "PublishMode": "host"}]}}
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_movable"),
+    [
+        ({"Labels": {"swarmlab.rebalance": "plan"}}, True),
+        ({"Labels": {"swarmlab.rebalance": "never"}}, False),
+        ({"Mode": {"Replicated": {"Replicas": 0}}}, False),
+        ({"Labels": {"swarm.cronjob.enable": "true"}}, False),
+        ({"Labels": {"swarm.cronjob.enable": "true", "swarmlab.rebalance.allow": "jobs"}}, True),
+        (HOST_PORT, False),
+        (HOST_PORT | {"Labels": {"swarmlab.rebalance.allow": "node-address"}}, True),
+    ],
+)
+def test_which_images_need_a_lookup(fields, is_movable):
+    spec = {"Name": "a", "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
+    assert bool(list_movable_images([service_from_json({"ID": "a", "Spec": spec | fields})])) == is_movable
+
+
+async def test_an_image_is_looked_up_once_its_service_can_move(registries, tmp_path, monkeypatch):
+    own, planned = registries[0], asyncio.Event()
+    monkeypatch.setattr(SwarmCore, "plan_again", lambda _: planned.set())
+    swarm = create_swarm(web=own.push("web"))
+    service = swarm.services["web"]
+    service["Spec"]["Labels"] = {"swarmlab.rebalance": "never"}
+    async with model_engine(tmp_path, swarm) as address:
+        assert "unread_images" not in (await asyncio.to_thread(read_swarm, address)).about
+    async with attach_to(swarm, tmp_path):
+        assert (own.requests, planned.is_set()) == ([], False)
+        service["Spec"]["Labels"] = {}
+        service["Version"]["Index"] += 100
+        await planned.wait()
+    assert own.requests

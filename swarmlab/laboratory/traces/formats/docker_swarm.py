@@ -30,7 +30,8 @@ from swarmlab.laboratory.traces.cluster_objects import (
 from swarmlab.laboratory.traces.documents import ObjectFilter, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.start_nodes import to_start
-from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
+from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace, join_names
+from swarmlab.scheduling.facts.task_states import has_stopped
 
 if TYPE_CHECKING:
     from swarmlab.edges.docker.image_reader import RegistryLookups
@@ -56,6 +57,7 @@ def read_swarm(address: str) -> Trace:
 async def _read_trace(address: str) -> Trace:
     from swarmlab.edges.docker import Engine, EngineApiError, EngineUnavailableError
     from swarmlab.edges.docker.image_reader import ImageReader
+    from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 
     engine = Engine(address or None)
     try:
@@ -64,7 +66,9 @@ async def _read_trace(address: str) -> Trace:
         containers = [each for spec in specs if (each := spec["TaskTemplate"].get("ContainerSpec"))]
         images, names = ImageReader(engine, _lookups.setdefault(engine.url, {})), {each["Image"] for each in containers}
         await images.read_engine(names)
-        await images.read_registries(map(_read_node, nodes))
+        running = {task.service_id for task in TaskReader()(tasks, {}) if _should_run(task)}
+        movable = list_movable_images(service_from_json(each) for each in services if each["ID"] in running)
+        await images.read_registries(movable, map(_read_node, nodes))
     except EngineUnavailableError as error:
         raise api.NotFound(f"no Docker Engine: {error}") from error
     except EngineApiError as error:
@@ -77,7 +81,7 @@ async def _read_trace(address: str) -> Trace:
     for container in containers:
         _mount_declared_volumes(container, facts.get(container["Image"], api.ImageFacts()))
     trace = trace_from_api(nodes, services, tasks)
-    if unread := sorted(names - facts.keys()):
+    if unread := sorted(movable - facts.keys()):
         notes = [
             f"the image {name} is assumed to declare no volume: {why}" for name, why in sorted(images.errors.items())
         ]
@@ -95,8 +99,6 @@ def _mount_declared_volumes(container: dict[str, Any], image: api.ImageFacts) ->
 
 def read_docker(path: Path) -> Trace:
     """Read the nodes, services and tasks in a file, or in all files of a folder.
-
-    The replicas of the services arrive at 0. Global services have a task for each node that is up and suits them.
 
     Raises:
         NotFound: The file does not exist.
@@ -128,9 +130,8 @@ def read_docker(path: Path) -> Trace:
             raise api.InvalidSpec(
                 f"{file}: an object with {', '.join(list(item)[:5])}, wanted: the output of {NODES}, or of {SERVICES}"
             )
-    running = [service.id for service in services for _ in range(_number_of_tasks(service, nodes))]
     seen.report(path, report)
-    found = _build_trace(nodes, services, running, report, _list_running(tasks), str(path))
+    found = _build_trace(nodes, services, tasks, report, str(path))
     found.about = {**found.about, "format": "docker", "file": str(path)}
     return found
 
@@ -154,37 +155,46 @@ def _number_of_tasks(service: api.Service, nodes: Iterable[api.Node]) -> int:
 
 def trace_from_api(nodes: Sequence[Any], services: Sequence[Any], tasks: Sequence[Any]) -> Trace:
     """Build a trace from the responses of the Docker API to `/nodes`, `/services` and `/tasks`."""
-    running = _list_running(tasks)
     return _build_trace(
         [_read_node(node) for node in nodes],
         [service_from_json(service) for service in services],
-        [task.service_id for task in running],
+        tasks,
         SkippedRows(),
-        running,
         "the swarm",
     )
 
 
-def _list_running(tasks: Sequence[Any]) -> list[api.Task]:
-    """Return the tasks that are meant to run, the oldest first. A failed one waits for its restart as READY."""
-    running = [
-        task for task in TaskReader()(tasks, {}) if task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
-    ]
-    return sorted(running, key=lambda task: (task.meta.created_at or 0, task.id))
+def _should_run(task: api.Task) -> bool:
+    """Return whether a task is meant to run. A failed one waits for its restart as READY."""
+    if has_stopped(task) and not _always_restarts(task.spec):
+        return False
+    return task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
+
+
+def _always_restarts(spec: api.TaskSpec) -> bool:
+    return api.restart_policy(spec).condition == api.RestartCondition.ANY
+
+
+def _count_tasks(services: Sequence[api.Service], nodes: Sequence[api.Node], tasks: Sequence[api.Task]) -> list[int]:
+    """Return the number of tasks of each service. Its spec decides only if the source does not show its tasks."""
+    listed = {task.service_id for task in tasks}
+    running = Counter(task.service_id for task in tasks if _should_run(task))
+    counts = []
+    for service in services:
+        # Docker may have pruned the tasks of a service that has finished.
+        can_finish = api.mode_of(service.spec).is_job or not _always_restarts(service.spec.task)
+        if service.id in listed or (tasks and can_finish):
+            counts.append(running[service.id])
+        else:
+            counts.append(_number_of_tasks(service, nodes))
+    return counts
 
 
 def _build_trace(
-    nodes: list[api.Node],
-    services: list[api.Service],
-    running: Iterable[api.ServiceId],
-    report: SkippedRows,
-    tasks: Sequence[api.Task],
-    source: str,
+    nodes: list[api.Node], services: list[api.Service], task_objects: Sequence[Any], report: SkippedRows, source: str
 ) -> Trace:
-    """Return the trace of a cluster. `running` has the service of each task. `report` gets what is left out.
-
-    `tasks` are those whose nodes the `source` shows.
-    """
+    """Return the trace of an export or a live swarm. `report` gets what is left out."""
+    tasks = sorted(TaskReader()(task_objects, {}), key=lambda task: (task.meta.created_at or 0, task.id))
     nodes.sort(key=lambda node: (api.node_name(node), node.id))
     services.sort(key=lambda service: (service.meta.created_at or 0, service.id))
     labels = unusual_attributes(nodes)  # As --cluster, the nodes get the services of another source.
@@ -200,14 +210,17 @@ def _build_trace(
         if _is_down(node)
     ]
     place_of = {service.id: place for place, service in enumerate(services)}
-    kind = np.array([place_of[service] for service in running if service in place_of], dtype=np.int32)
+    counts = _count_tasks(services, nodes, tasks)
+    if idle := [kind.name for kind, count in zip(kinds, counts, strict=True) if not count]:
+        report.note(f"jobs and services without running tasks are left out: {join_names(idle)}")
+    kind = np.repeat(np.arange(len(kinds), dtype=np.int32), counts)
     start = np.zeros(len(kind), dtype=np.int64)
     about = {"format": "swarm", "services": len(services), **report.about()}
     machines = [replace(trace_machine(node, hostnames, labels), aliases=_list_aliases(node)) for node in nodes]
     names = {node.id: machine.name for node, machine in zip(nodes, machines, strict=True)}
     #: {service: {name of a container, without the id of its task: its node}}
     placed: dict[int, dict[str, str]] = {}
-    for task in tasks:
+    for task in filter(_should_run, tasks):
         if task.node_id and (place := place_of.get(task.service_id)) is not None:
             name = f"{kinds[place].name}.{task.slot or task.node_id}"
             placed.setdefault(place, {})[name] = names.get(task.node_id, task.node_id)

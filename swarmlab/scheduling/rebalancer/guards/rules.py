@@ -16,7 +16,7 @@
 limit the number of moves, are in `state.py` beside the moves that they count.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from itertools import pairwise
@@ -66,7 +66,7 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
 from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
-from swarmlab.scheduling.scheduler.object_views import to_task_view
+from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 
 #: A service that waits this long before each restart is a periodic job.
@@ -495,6 +495,22 @@ def runs_containers(node: api.Node | None) -> bool:
 def find_image(task: api.Task) -> api.ImageFacts | None:
     """Return the facts of the task's image; None if they are unknown."""
     return task.status.container.image if task.status.container is not None else None
+
+
+def list_movable_images(services: Iterable[api.Service]) -> set[str]:
+    """Return the images of the services that some flag or setting could let move. Others need no lookup."""
+    rules, images = MoveRules(), set()
+    for service in services:
+        view = to_service_view(service)
+        if not view.replicas or rules.check_service(view, Trigger("manual")) not in (None, ONLY_REPLICA):
+            continue
+        if _find_job_sign(service) and not rules.allows(view, JOBS):
+            continue
+        if _find_node_address(service, api.Task()) and not rules.allows(view, NODE_ADDRESS):
+            continue
+        if container := service.spec.task.container:
+            images.add(container.image)
+    return images
 
 
 def has_health_check(task: api.Task) -> bool:
