@@ -7,6 +7,7 @@ from swarmlab.control_plane.manager.meter import NodeLoads
 from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTimer
 from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 
 #: Samples of a run: more than a dashboard has columns.
 SAMPLES = 240
@@ -52,5 +53,6 @@ class ArmRecorder:
         used = (
             self.read_shares(at) if self.read_shares else LatestUsage(cluster.host.usage_history, view, at).node_shares
         )
-        sample = NodeLoads(columns).arm_sample(view, used, waiting=cluster.count_waiting(), moves=cluster.moves)
+        loads = NodeLoads(columns, find_unusable_nodes(cluster.current_view()))
+        sample = loads.arm_sample(view, used, waiting=cluster.count_waiting(), moves=cluster.moves)
         self._samples[round(at / api.SECOND, 3)] = sample  # Prometheus stores milliseconds.

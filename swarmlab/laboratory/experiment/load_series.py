@@ -16,6 +16,7 @@ from swarmlab.laboratory.experiment.measures import DENSITY
 from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.filters import fits_one
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Samples are computed as soon as their columns have this many values. It limits their memory.
@@ -113,6 +114,8 @@ class _NodeSample(NamedTuple):
     #: {series: value}: at first only those that need the view, later all.
     values: dict[str, float]
     affinity: Mapping[str, float]
+    #: The nodes that count for balance. They are the same in all samples of a block.
+    usable: Flags
 
 
 #: Returns {series: value} of a sample. The later it is called, the more samples share the work.
@@ -154,12 +157,15 @@ class LoadSeries:
         if most > self._highest_allocation:
             self._highest_allocation, self.fullest = most, view.snapshot
         affinity = view.measure_affinity() if self._all_series else {}
-        return _NodeSample(nodes.tasks[ready], guests, fits[:, ready], resources, values, affinity)
+        unusable = find_unusable_nodes(view) if self._all_series else ()
+        usable = to_usable_flags(nodes.ids, unusable)[ready]
+        return _NodeSample(nodes.tasks[ready], guests, fits[:, ready], resources, values, affinity, usable)
 
     def _add(self, sample: _NodeSample) -> ReadLoad:
         shapes = [(name, free.shape) for name, (_, free) in sample.resources.items()]
         size = sample.fits.size + len(self._typical.rows) + sum(free.size for _, free in sample.resources.values())
-        if shapes != self._shapes or len(self._block) * size >= BLOCK_VALUES:
+        has_other_nodes = self._block and self._block[0].usable.tobytes() != sample.usable.tobytes()
+        if shapes != self._shapes or has_other_nodes or len(self._block) * size >= BLOCK_VALUES:
             self._compute_block()
         self._shapes, values = shapes, sample.values
         self._block.append(sample)
@@ -175,18 +181,19 @@ class LoadSeries:
         if not (block := self._block):
             return
         fits = np.array([sample.fits for sample in block])
+        usable = block[0].usable
         series: dict[str, Floats] = {}
         totals, frees = [], []
         for name in block[0].resources:
             total, free = map(np.array, zip(*(sample.resources[name] for sample in block), strict=True))
-            series |= self._compute_resource(name, total, free, fits)
+            series |= self._compute_resource(name, total, free, fits, usable)
             totals.append(total)
             frees.append(free.sum(axis=1))
         if self._all_series:
-            tasks = np.array([sample.tasks for sample in block], np.float64)
+            tasks = np.array([sample.tasks[usable] for sample in block], np.float64)
             series["imbalance_tasks"] = quality.imbalance(tasks)
             sizes = [total for name, total in zip(block[0].resources, totals, strict=True) if name in ("cpu", "memory")]
-            series[DENSITY] = quality.density_imbalance(tasks, sizes)
+            series[DENSITY] = quality.density_imbalance(tasks, [size.compress(usable, axis=1) for size in sizes])
         for sample, row in zip(block, np.array([*series.values()]).T.tolist(), strict=True):
             sample.values.update(zip(series, row, strict=True), **sample.affinity)
         if self._all_series:
@@ -196,12 +203,12 @@ class LoadSeries:
                 sample.values["packing"] = value
         self._block = []
 
-    def _compute_resource(self, name: str, total: Ints, free: Ints, fits: Flags) -> dict[str, Floats]:
+    def _compute_resource(self, name: str, total: Ints, free: Ints, fits: Flags, usable: Flags) -> dict[str, Floats]:
         """Return the series of a resource. The first axis of each array is that of the samples."""
         typical, left = self._typical, free.sum(axis=1)
         series = {"allocation": quality.allocation(total, left)}
         if self._all_series:
-            load = quality.shares(total, left)
+            load = quality.shares(total, left).compress(usable, axis=1)
             series.update(imbalance=quality.imbalance(load), peak=quality.peak(load), fairness=quality.fairness(load))
         requested, zeros = typical.requests(name), np.zeros(len(total))
         is_wanted = requested.any()  # Capacity that no typical task requests cannot be fragmented.

@@ -6,6 +6,7 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.laboratory.experiment.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.plugin import Floats
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.sim import Scenario, SimCluster
 from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
 
@@ -22,7 +23,7 @@ class ScenarioMeter:
         self._elapsed = warmup
         #: Numerators and denominators of the metrics: the present ones, and their integrals. `_shares` are for
         #: `measure_balance`.
-        self._rates, self._shares = self._measure()
+        self._rates, self._nodes, self._shares = self._measure()
         self._totals = np.zeros_like(self._rates)
         cluster.subscribe(lambda _: self._update())
         for event in scenario.events:
@@ -38,16 +39,17 @@ class ScenarioMeter:
 
     def read_series(self) -> dict[str, float]:
         """Return the metrics of this instant."""
-        return to_metrics(self._rates) | measure_balance(self._shares)
+        usable = to_usable_flags(self._nodes, find_unusable_nodes(self._cluster.current_view()))
+        return to_metrics(self._rates) | measure_balance(self._shares[:, usable])
 
     def _update(self) -> None:
         if self._cluster.elapsed > self._elapsed:
             self._totals += self._rates * ((self._cluster.elapsed - self._elapsed) / api.SECOND)
             self._elapsed = self._cluster.elapsed
-        self._rates, self._shares = self._measure()
+        self._rates, self._nodes, self._shares = self._measure()
 
-    def _measure(self) -> tuple[Floats, Floats]:
-        """Return the present rates, and the used shares of the nodes that accept tasks."""
+    def _measure(self) -> tuple[Floats, list[api.NodeId], Floats]:
+        """Return the present rates, the nodes that accept tasks, and their used shares."""
         view = self._cluster.view
         workers = [worker for worker in self._cluster.workers if view.node(worker.node_id)]
         places: dict[str, int] = {worker.node_id: place for place, worker in enumerate(workers, _NOWHERE + 1)}
@@ -63,5 +65,6 @@ class ScenarioMeter:
         excess = np.maximum(load - capacity, 0)
         overloaded = int(np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0)))
         rates = to_fractions(overloaded, len(places), demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
-        accepting = [places[node.id] for node in view.nodes() if node.id in places and api.node_takes_tasks(node)]
-        return rates, (load / np.where(capacity > 0, capacity, np.inf))[:, accepting]
+        accepting = [node.id for node in view.nodes() if node.id in places and api.node_takes_tasks(node)]
+        shares = load / np.where(capacity > 0, capacity, np.inf)
+        return rates, accepting, shares[:, [places[node] for node in accepting]]

@@ -27,6 +27,7 @@ from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 
 #: Curves with longer steps are not the samples of a collector, and are sampled each minute.
 _LONGEST_STEP = 5 * api.MINUTE
@@ -82,6 +83,8 @@ class UsageMeter:
         self.on_sample: Callable[[], None] = lambda: None
         self._places = {node.id: place for place, node in enumerate(cluster.view.nodes(), _NOWHERE + 1)}
         self._capacity = np.zeros((2, len(self._places) + 1))
+        #: A version of the store, and its `find_unusable_nodes`.
+        self._unusable = -1, frozenset[api.NodeId]()
         self._accepts_tasks = np.zeros(len(self._places) + 1, np.bool_)
         for node in cluster.view.nodes():
             self._set_capacity(node)
@@ -130,7 +133,11 @@ class UsageMeter:
         series = to_metrics(self._compute_rates(amounts)[0])
         if series["overloaded_time"] and self._elapsed >= self._warmup:
             self._record_overload(amounts)
-        return series | measure_balance(self._compute_shares(amounts)[:, self._accepts_tasks])
+        usable = self._accepts_tasks.copy()
+        if self._unusable[0] != self._cluster.view.version:
+            self._unusable = self._cluster.view.version, find_unusable_nodes(self._cluster.current_view())
+        usable[[self._places[node] for node in self._unusable[1]]] = False
+        return series | measure_balance(self._compute_shares(amounts)[:, usable])
 
     def read_node_shares(self, at: api.Instant) -> dict[str, tuple[float, float]]:
         """Return {node: the used shares of its CPU and memory} at an instant since the last commit and call."""

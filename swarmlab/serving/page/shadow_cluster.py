@@ -28,6 +28,7 @@ from swarmlab.framework.store.codec import count_objects
 from swarmlab.plugin import parse_choice
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.rebalancer.state import EXTENSION_ID
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 
 #: Longest time between two looks at the clock.
 _PERIOD_SECONDS = 0.25
@@ -84,9 +85,10 @@ class ShadowCluster:
     def sample(self) -> ShadowSample:
         """Return the present placement."""
         scheduler = self.cluster.scheduler
-        loads, waiting = NodeLoads(scheduler.columns), sum(scheduler.count_pending().values())
+        waiting = sum(scheduler.count_pending().values())
         host, view = self.cluster.host, self.cluster.current_view()
         usage = LatestUsage(host.usage_history, view.snapshot, view.now)
+        loads = NodeLoads(scheduler.columns, find_unusable_nodes(view))
         arm = loads.arm_sample(
             view.snapshot,
             usage.node_shares,

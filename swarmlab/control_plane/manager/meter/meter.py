@@ -20,6 +20,7 @@ from swarmlab.scheduling.facts.task_states import is_excluded
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _COMPLETE = api.TaskState.COMPLETE
@@ -323,12 +324,13 @@ class ManagerMeter:
             self.registry.set_gauges("swarmlab_scheduler_pending_tasks", {(code,): n for code, n in pending.items()})
             waits = _count_data_waits(self._view, self._scheduler.pending_tasks) if pending[DATA] else {}
             self.registry.set_gauges("swarmlab_service_replicas_awaiting_data", waits)
-            loads = NodeLoads(self._scheduler.columns)
+            cluster = self._scheduler.current_view(self._view, now)
+            loads = NodeLoads(self._scheduler.columns, find_unusable_nodes(cluster))
             loads.write_gauges(self.registry)
             names = {key: service.name for key, service in self._store_counters.services.items()}
             usage = LatestUsage(self._host.usage_history, self._view, now)
             # A simulation has its own samples, and a further call could change the state of a plugin.
-            own = self._scheduler.current_view(self._view, now).measure() if self._host.real_time else {}
+            own = cluster.measure() if self._host.real_time else {}
             arm = loads.arm_sample(
                 self._view,
                 usage.node_shares,

@@ -1,7 +1,7 @@
 """Load of the nodes of a cluster, from the scheduler's columns: as gauges, and as the sample of an arm."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from heapq import nlargest, nsmallest
 from typing import Any
 from zlib import crc32
@@ -15,6 +15,7 @@ from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.framework.metrics.registry import Labels, LazyGauge, MetricRegistry
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
+from swarmlab.scheduling.scheduler.usable_nodes import to_usable_flags
 
 #: Most nodes and services in the sample of an arm. More do not fit on a dashboard.
 ARM_NODES, ARM_SERVICES = 200, 12
@@ -28,12 +29,13 @@ _GENERAL_AIMS = {"spread": "imbalance_tasks:lower", "pack": "packing:higher"}
 
 
 class NodeLoads:
-    """Load of all nodes at one instant, in the order of their ids."""
+    """Load of all nodes at one instant, in the order of their ids. The `unusable` ones are no imbalance."""
 
-    def __init__(self, columns: NodeColumns) -> None:
+    def __init__(self, columns: NodeColumns, unusable: Collection[api.NodeId] = ()) -> None:
         self._columns = columns
         self._node_rows = columns.node_rows()
         self.ready = self._of(columns.ready)
+        self._usable = self.ready & to_usable_flags(self._node_rows.ids, unusable)
         self.tasks = self._of(columns.tasks)
         cpu, memory = self._of(columns.cpu_total), self._of(columns.memory_total)
         #: {resource: (total, free)}
@@ -113,10 +115,10 @@ class NodeLoads:
         return LazyGauge(len(services), lambda: (((name,), skew(key)) for key, name in services.items()))
 
     def imbalances(self) -> dict[str, float]:
-        """Return {"tasks" or a resource: imbalance of the ready nodes}."""
-        found = {"tasks": float(quality.imbalance(self.tasks[self.ready].astype(np.float64)))}
+        """Return {"tasks" or a resource: imbalance of the ready nodes that a workload may use}."""
+        found = {"tasks": float(quality.imbalance(self.tasks[self._usable].astype(np.float64)))}
         for resource, (total, free) in self.resources.items():
-            found[resource] = float(quality.imbalance(quality.shares(total, free)[self.ready]))
+            found[resource] = float(quality.imbalance(quality.shares(total, free)[self._usable]))
         return found
 
     def arm_sample(
@@ -139,7 +141,7 @@ class NodeLoads:
         used = int(np.count_nonzero(occupying))
         measures = {
             **(own or {}),
-            "imbalance_tasks": float(quality.imbalance(tasks.astype(np.float64))),
+            "imbalance_tasks": float(quality.imbalance(self.tasks[self._usable].astype(np.float64))),
             "packing": float(quality.packing(total, free, occupying)),
             "nodes_used": used,
             "nodes_empty": len(tasks) - used,
