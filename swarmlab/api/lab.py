@@ -401,6 +401,10 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     open_hints: tuple[str, ...] = ()
     #: {NAMESPACE/KIND/NAME of a workload whose ReplicaSet cannot create pods: how many it lacks, and why}
     lacking: Mapping[str, str] = field(default_factory=dict)
+    #: "ready", "unready" or "missing"; empty if the Deployments cannot be read.
+    watchdog: str = ""
+    #: NAMESPACE/NAME of the Deployments whose pods are created with the gate.
+    gated_deployments: tuple[str, ...] = ()
 
 
 class LabStatus(Value, frozen=True, kw_only=True):
@@ -462,6 +466,8 @@ class RebalanceNote(Value, frozen=True):
     #: What is wrong, such as "w1 stays empty"; empty if the parts say it.
     state: str
     parts: tuple[NotePart, ...]
+    #: Tasks of the named services that only their labels, specs or data keep from an underloaded node.
+    blocked_tasks: int = 0
 
     @classmethod
     def of(cls, code: str, state: str, *parts: NotePart | str) -> "RebalanceNote":

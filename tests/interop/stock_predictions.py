@@ -124,13 +124,16 @@ def _wait_until_done(process: Attached) -> None:
     until(is_done, 4 * PATIENCE_SECONDS, "the moves end")
 
 
-def the_prediction_comes_true(stage: Stage) -> None:
-    swarm, steps, before = stage.swarm, stage.steps, stage.swarm.count_tasks()
-    report = _compare(stage, swarm.export())
-    [command] = re.findall(r"^ +swarmlab attach (.*)", report, re.MULTILINE)
+def _read_prediction(report: str) -> dict[str, int]:
     [listed] = re.findall(r"on each node at the end: ([^.]*)", " ".join(report.split()))
-    predicted = {name: int(count) for name, count in re.findall(r"(\w+) (\d+)", listed)}
-    with attached(swarm.manager, "winner", *shlex.split(command)) as process:
+    return {name: int(count) for name, count in re.findall(r"(\w+) (\d+)", listed)}
+
+
+def _follow_the_report(stage: Stage, report: str, *flags: str) -> None:
+    swarm, steps, before = stage.swarm, stage.steps, stage.swarm.count_tasks()
+    [command] = re.findall(r"^ +swarmlab attach (.*)", report, re.MULTILINE)
+    predicted = _read_prediction(report)
+    with attached(swarm.manager, "winner", *shlex.split(command), *flags) as process:
         _wait_until_done(process)
         steps.shown("swarmlab rebalance status", stage.swarmlab("rebalance", "status"))
     after = swarm.count_tasks()
@@ -138,4 +141,37 @@ def the_prediction_comes_true(stage: Stage) -> None:
     steps.checked(is_true, f"before {before}, predicted {predicted}, real {after}")
 
 
-CHAPTERS = (the_prediction_comes_true,)
+def the_prediction_comes_true(stage: Stage) -> None:
+    _follow_the_report(stage, _compare(stage, stage.swarm.export()))
+
+
+def _compare_both(stage: Stage) -> str:
+    exported, live = _compare(stage, stage.swarm.export()), _compare(stage, "swarm")
+    stage.steps.checked(_read_prediction(exported) == _read_prediction(live), "the export and the swarm agree")
+    return exported
+
+
+def finished_and_blocked_services_are_predicted(stage: Stage) -> None:
+    swarm, image = stage.swarm, f"{REGISTRY}/shop:1"
+    swarm.docker("service", "rm", *swarm.docker("service", "ls", "-q").split())
+    swarm.docker("node", "update", "--availability", "drain", swarm.active[-1])
+    swarm.manager.import_busybox(image, "ENV APP=shop")
+    swarm.docker("push", image)
+    create = ("service", "create", "--detach", "--stop-grace-period=1s", "--label=com.docker.stack.namespace=shop")
+    for name, flag in ("migrate", "--restart-condition=none"), ("seed", "--restart-condition=on-failure"):
+        swarm.docker(*create, f"--name={name}", "--replicas=2", flag, image, "sleep", "0")
+    until(lambda: swarm.docker("service", "ps", "migrate", "seed").count("Complete") == 4, what="the one-shots end")
+    size, rollback = len(swarm.active), ("--update-failure-action=rollback", "--update-order=start-first")
+    swarm.docker(*create, "--name=api", f"--replicas={3 * size}", *rollback, image, "sleep", "10000")
+    swarm.docker(*create, "--name=mail", f"--replicas={size}", image, "sleep", "10000")
+    until(lambda: sum(swarm.count_tasks().values()) == 4 * size, what="all tasks run")
+    swarm.docker("node", "update", "--availability", "active", swarm.active[-1])
+    report = _compare_both(stage)
+    _follow_the_report(stage, report)
+    service, label = re.search(r"stays underloaded[^:]*: (\w+) \(.*?with the label ([\w.=]+)", report).groups()
+    swarm.docker("service", "update", "--detach", "--label-add", label, service)
+    # As the report says, the service would otherwise wait for an hour after this update.
+    _follow_the_report(stage, _compare_both(stage), "--rollback-time=0s")
+
+
+CHAPTERS = (the_prediction_comes_true, finished_and_blocked_services_are_predicted)

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
@@ -87,7 +88,7 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult], *, is_untested: bo
         first += " after the warm-up"
     notes = [(run.run.seed, note) for run in runs for note in run.held_back.list_standstill()]
     if notes:
-        seed, note = next((one for one in notes if any(part.settings for part in one[1].parts)), notes[0])
+        seed, note = next((one for one in notes if _has_remedy(one[1])), notes[0])
         return f"{first}. At the end of seed {seed}, {note.format('--candidate-set')}."
     if any(run.held_back.refused or run.held_back.halt or run.held_back.budgets or run.held_back.waits for run in runs):
         return ""  # The caveats and the notes have these.
@@ -107,14 +108,21 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult], *, is_untested: bo
     return text
 
 
+def _count_settings(note: api.RebalanceNote) -> int:
+    return max((len(part.settings) for part in note.parts), default=0)
+
+
+def _has_remedy(note: api.RebalanceNote) -> bool:
+    return bool(note.blocked_tasks or _count_settings(note))
+
+
 def _describe_best_step(arm: Arm, runs: Sequence[RunResult]) -> str:
-    """Return the note with the most settings that would refill a node; empty if no run ends with one."""
-    steps = [
-        (count, -run.run.seed, note)
-        for run in runs
-        for note in run.held_back.list_standstill()
-        if (count := max((len(part.settings) for part in note.parts), default=0))
-    ]
+    """Return the note with the most blocked tasks, and then the most settings; empty if no note has a remedy."""
+    steps = []
+    for run in runs:
+        for note in filter(_has_remedy, run.held_back.list_standstill()):
+            size = note.blocked_tasks, _count_settings(note)
+            steps.append((size, -run.run.seed, note))
     if not steps:
         return ""
     _, seed, note = max(steps, key=lambda step: step[:2])

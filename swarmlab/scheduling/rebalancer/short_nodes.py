@@ -18,14 +18,14 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Counts, Move, NodeTable, Trigger
+from swarmlab.plugin import Counts, Flags, Move, NodeTable, Trigger
 from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import ORDER, takes_service_down
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
-from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
+from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope
 from swarmlab.scheduling.scheduler.object_views import to_service_view
 
 #: A node is short if it has at most this part of its share of the tasks.
@@ -52,6 +52,10 @@ class ShortNodes(NamedTuple):
 
     places: tuple[int, ...] = ()
     note: api.RebalanceNote | None = None
+    #: All that the note suggests.
+    step: PlanScope = EVERYTHING
+    #: The places of the nodes with few tasks to which no step brings one.
+    unhelped: tuple[int, ...] = ()
 
 
 class _Remedy(NamedTuple):
@@ -61,11 +65,11 @@ class _Remedy(NamedTuple):
     shared: tuple[str, ...] = ()
 
 
-def find_shares(nodes: NodeTable) -> Counts:
-    """Return the guests that each node should have: an equal part, or that of its memory if that is less."""
-    sizes = np.maximum(nodes.memory_total, 1) * nodes.ready
-    parts = np.minimum(sizes / max(1, sizes.sum()), 1 / max(1, nodes.ready.sum()))
-    shares: Counts = (parts * nodes.guests[nodes.ready].sum()).round().astype(np.int32)
+def find_shares(nodes: NodeTable, ready: Flags) -> Counts:
+    """Return the guests that each `ready` node should have: an equal part, or that of its memory if that is less."""
+    sizes = np.maximum(nodes.memory_total, 1) * ready
+    parts = np.minimum(sizes / max(1, sizes.sum()), 1 / max(1, ready.sum()))
+    shares: Counts = (parts * nodes.guests[ready].sum()).round().astype(np.int32)
     return shares
 
 
@@ -100,12 +104,13 @@ def find_short_nodes(
         return plan(PlanScope(allow=step.allow, shared=step.shared).widen(later))
 
     best = try_step(steps[-1]).guests
+    unhelped = tuple(np.flatnonzero(is_low & (best <= nodes.guests)).tolist())
     if not (is_low & (best > nodes.guests)).any():
-        return ShortNodes()
+        return ShortNodes(unhelped=unhelped)
     has = try_step(_Remedy()).guests
     places = np.flatnonzero(is_low & (best > has) & (has <= SHORT * (best + 1))).tolist()
     if not places:
-        return ShortNodes()
+        return ShortNodes(unhelped=unhelped)
     gains = {step: int((try_step(step).guests - has)[places].sum()) for step in steps}
     first = max((step for step in steps if len(step.allow + step.shared) == 1), key=gains.__getitem__)
     # The best single step comes first. The smallest of the best combinations follows if it is not enough.
@@ -115,9 +120,10 @@ def find_short_nodes(
         chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
     names = sorted(nodes.hostnames[at] for at in places)
-    share = max(int(best[places].sum()), int(find_shares(nodes)[places].sum()))
+    share = max(int(best[places].sum()), int(find_shares(nodes, nodes.ready)[places].sum()))
     shortage = format_state(names, int(has[places].sum()), share)
-    return ShortNodes(tuple(places), api.RebalanceNote.of("short-node", shortage, *join_parts(texts)))
+    note = api.RebalanceNote.of("short-node", shortage, *join_parts(texts))
+    return ShortNodes(tuple(places), note, PlanScope(allow=chosen[-1].allow, shared=chosen[-1].shared), unhelped)
 
 
 def _list_steps(context: VettingContext) -> list[_Remedy]:

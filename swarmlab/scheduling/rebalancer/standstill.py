@@ -1,6 +1,8 @@
 """Says why a node stays short of tasks or overloaded, and why a task waits that one move would free."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import chain, islice, zip_longest
 
 import numpy as np
@@ -9,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
 from swarmlab.plugin.hosting.registry import MoveProposer
-from swarmlab.plugin.move_rules import ONLY_REPLICA, SHARED_FLAG
+from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA, SHARED_FLAG
 from swarmlab.plugin.nodes import OVERLOADED
 from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.facts.task_states import is_live
@@ -18,7 +20,8 @@ from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveCh
 from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, VettingContext
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.short_nodes import SHORT, ShortNodes, find_shares, format_state
-from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
+from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Most nodes or waiting services that get a note of each kind, and most reasons in one note.
@@ -67,40 +70,91 @@ class StandstillNotes:
         self._kept = {each.service: each.reason for each in kept}
         #: The reasons that keep tasks from a node for good, and those that name local data.
         self._pinned, self._with_data = set[NoteParts](), set[NoteParts]()
+        #: The reasons that the owner of a service can lift, and those of them that apply only to automatic plans.
+        self._liftable, self._on_request = set[NoteParts](), set[NoteParts]()
         self._planner = " and ".join(dict.fromkeys(each.name for each in proposers))
 
     def write(self, short: ShortNodes, *, reads_usage: bool) -> Iterator[api.RebalanceNote]:
         """Yield all notes, that of `short` first. `reads_usage`: whether a proposer has read the measured usage."""
-        yield from filter(None, [short.note])
+        if short.note:
+            yield self._with_obstacles(short.note, short)
         if any(each.aim == "spread" for each in self._proposers) and not self._view.cost_plugins:
-            yield from self._write_short(short.places)
+            yield from self._write_short(short)
         if self._view.usage_source:
             yield from self._write_overloaded(reads_usage)
         if not self._context.state.settings.make_room:
             yield from islice(self._write_waiting(), MOST_NOTES)
 
-    def _write_short(self, explained: Collection[int]) -> Iterator[api.RebalanceNote]:
+    @cached_property
+    def _usable(self) -> Flags:
+        nodes = self._view.nodes
+        return nodes.ready & to_usable_flags(nodes.ids, find_unusable_nodes(self._view))
+
+    def _with_obstacles(self, note: api.RebalanceNote, short: ShortNodes) -> api.RebalanceNote:
+        """Return the note about a step with the obstacles that the step leaves, the larger ones before it."""
+        nodes, wider = self._view.nodes, MoveChecks(short.step.widen(self._context))
+        at = min(short.places, key=lambda place: int(nodes.guests[place]))
+        surplus, target = self._find_surplus(at), np.arange(len(nodes)) == at
+        reasons, freed = dict[Move, NoteParts](), 0
+        for move, tasks in surplus.items():
+            why = self._find_reason(move, target, wider)
+            if why in self._liftable and tasks:
+                reasons[move] = why
+            elif why not in self._pinned and self._checks.check_departure(move):
+                freed += tasks
+        sizes = _sum_by_reason(reasons, surplus)
+        larger = {move: why for move, why in reasons.items() if sizes[why] > freed}
+        harmless = {move: why for move, why in reasons.items() if why in self._on_request}
+        smaller = {move: why for move, why in harmless.items() if move not in larger}
+        # Spreading a service brings each node an equal part of its surplus.
+        spread = sum(surplus[move] for move in harmless if self._view.services[move.service].replicas > 1)
+        refilled = nodes.guests[at] + spread // self._usable.sum()
+        is_needless = ONE_REPLICA in short.step.allow and refilled >= SHORT * find_shares(nodes, self._usable)[at]
+        step = () if spread and is_needless else note.parts
+        clauses = self._join(larger, surplus), step, self._join(smaller, surplus)
+        note = api.RebalanceNote.of(note.code, note.state, *join_parts(filter(None, clauses)))
+        return replace(note, blocked_tasks=sum(surplus[move] for move in larger | smaller))
+
+    def _find_surplus(self, at: int) -> dict[Move, int]:
+        """Return {a move of each service on fuller nodes: how many more of its tasks these have than this node}."""
+        nodes = self._view.nodes
+        fuller = (-nodes.guests).argsort(kind="stable")[: np.count_nonzero(nodes.guests > nodes.guests[at] + 1)]
+        moves = {move.service: move for move in reversed([*self._list_moves(fuller.tolist())])}
+        surplus = {}
+        for service, move in moves.items():
+            counts = nodes.tasks_of(service)
+            surplus[move] = int(np.maximum(counts[fuller] - counts[at], 0).sum())
+        return surplus
+
+    def _explain_short(self, at: int, *, is_unhelped: bool) -> tuple[NoteParts, int]:
+        """Return why a node gets no tasks, and `blocked_tasks`. `is_unhelped`: single replicas would not move there."""
+        otherwise = f"{self._planner} finds no gain in the move; 'swarmlab strategy show' lists its parameters"
+        checks = MoveChecks(PlanScope(allow=(ONE_REPLICA,)).widen(self._context)) if is_unhelped else self._checks
+        surplus, target = self._find_surplus(at), np.arange(len(self._view.nodes)) == at
+        reasons = {}
+        for move in surplus:
+            kept = self._kept.get(move.service, otherwise)
+            if is_unhelped and self._view.services[move.service].replicas < 2:
+                kept = otherwise
+            reasons[move] = self._find_reason(move, target, checks) or (kept,)
+        return self._join(reasons, surplus), sum(surplus[move] for move in surplus if reasons[move] in self._liftable)
+
+    def _write_short(self, tried: ShortNodes) -> Iterator[api.RebalanceNote]:
         nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[NoteParts, list[int]]()
-        crowded, shares = (-guests).argsort(kind="stable")[: np.count_nonzero(guests > 1)].tolist(), find_shares(nodes)
-        is_short = nodes.ready & ((guests == 0) | (guests <= np.minimum(SHORT * shares, shares - 2))) & bool(crowded)
+        shares, blocked = find_shares(nodes, self._usable), dict[NoteParts, int]()
+        is_short = nodes.ready & ((guests == 0) | (guests <= np.minimum(SHORT * shares, shares - 2)))
+        is_short &= (guests > 1).any()
         names = nodes.hostnames if is_short.any() else ()
-        short = sorted((at for at in np.flatnonzero(is_short).tolist() if at not in explained), key=names.__getitem__)
+        short = [at for at in np.flatnonzero(is_short).tolist() if at not in tried.places]
+        short.sort(key=lambda at: (not self._usable[at], names[at]))
         for at in short[:MOST_NOTES]:
-            otherwise = f"{self._planner} finds no gain in the move; 'swarmlab strategy show' lists its parameters"
-            fuller = [each for each in crowded if guests[each] > guests[at] + 1]
-            moves = {move.service: move for move in reversed([*self._list_moves(fuller)])}
-            why = self._join(
-                {
-                    move: self._find_reason(move, np.arange(len(nodes)) == at)
-                    or (self._kept.get(move.service, otherwise),)
-                    for move in moves.values()
-                }
-            )
+            why, tasks = self._explain_short(at, is_unhelped=at in tried.unhelped)
             found.setdefault(why, []).append(at)
+            blocked[why] = tasks
         for why, places in found.items():
             if why:
                 state = format_state([names[at] for at in places], guests[places].sum(), shares[places].sum())
-                yield api.RebalanceNote.of("short-node", state, *why)
+                yield replace(api.RebalanceNote.of("short-node", state, *why), blocked_tasks=blocked[why])
         if any(found) and (further := short[MOST_NOTES:]):
             state = "short" if guests[further].any() else "empty"
             yield api.RebalanceNote.of(
@@ -126,12 +180,12 @@ class StandstillNotes:
                 if (size := np.array([[own.nano_cpus], [own.memory_bytes]]))[resource]:
                     fits = (nodes.ready | nodes.asleep) & (shares + size / totals <= OVERLOADED).all(axis=0)
                     reasons[move] = (
-                        (self._find_reason(move, fits) or otherwise)
+                        (self._find_reason(move, fits, self._checks) or otherwise)
                         if fits.any()
                         else ("no other node has capacity for its usage",)
                     )
             state = f"stays overloaded, at {100 * shares[resource, at]:.0f} % of its {('CPU', 'memory')[resource]}"
-            why = self._join(reasons) or ("no task that could move causes that",)
+            why = self._join(reasons, dict.fromkeys(reasons, 1)) or ("no task that could move causes that",)
             yield api.RebalanceNote.of("overload", f"{nodes.hostnames[at]} {state}", *why)
 
     def _write_waiting(self) -> Iterator[api.RebalanceNote]:
@@ -163,9 +217,11 @@ class StandstillNotes:
         view, bound, scope = self._view, self._view.table.base.node_bound, self._context.services
 
         def list_tasks(at: int) -> Iterator[api.Task]:
-            tasks = (
+            tasks = [
                 task for task in view.snapshot.tasks_on(view.nodes.ids[at]) if is_live(task) and view.task(task.id)
-            )
+            ]
+            counts = Counter(task.service_id for task in tasks)
+            tasks.sort(key=lambda task: -counts[task.service_id])  # The largest services are among those tried.
             own = {task.service_id: task for task in tasks if task.id not in view.moved_tasks}
             return (
                 task for service, task in own.items() if service in (scope or view.services) and service not in bound
@@ -179,7 +235,7 @@ class StandstillNotes:
         targets[self._view.nodes.index(move.source)] = False
         return targets
 
-    def _find_reason(self, move: Move, wanted: Flags) -> NoteParts:
+    def _find_reason(self, move: Move, wanted: Flags, checks: MoveChecks) -> NoteParts:
         """Return what keeps the task from all wanted nodes; empty if nothing does."""
         view, group, at = self._view, self._view.group_of(move.service), int(wanted.argmax())
         refusals = [
@@ -188,7 +244,14 @@ class StandstillNotes:
         if fixed := next((each for each in refusals if each.kind == "node" and each.mask[wanted].all()), None):
             self._pinned.add((self._describe(fixed),))
             return (self._describe(fixed),)
-        if reason := self._checks.check_departure(move):
+        if reason := checks.check_departure(move):
+            is_on_request = str(reason) == checks.rules.promise_of(move.service).only_on_request
+            if is_on_request:
+                if full := next((each for each in refusals if each.kind == "room" and each.mask[wanted].all()), None):
+                    return (self._describe(full),)
+                self._on_request.add(to_note_parts(reason))
+            if is_on_request or reason.code in ("policy", "volume"):
+                self._liftable.add(to_note_parts(reason))
             if reason.code == "volume" and reason != UNREADABLE_IMAGE:
                 self._with_data.add(to_note_parts(reason))
             return to_note_parts(reason)
@@ -217,12 +280,20 @@ class StandstillNotes:
     def _describe(self, refusal: Refusals) -> str:
         return refusal.reason if refusal.kind in ("closed", "room") else f"{refusal.reason} [{refusal.plugin}]"
 
-    def _join(self, reasons: dict[Move, NoteParts]) -> NoteParts:
-        """Return the commonest reasons, each after its services. Those of pinned services come last."""
+    def _join(self, reasons: dict[Move, NoteParts], tasks: Mapping[Move, int]) -> NoteParts:
+        """Return the reasons with the most `tasks`, each after its services. Those of pinned services come last."""
         names: dict[NoteParts, list[str]] = {}
         if len(self._with_data.intersection(reasons.values())) > 1:
             reasons = {move: _LOCAL_DATA if why in self._with_data else why for move, why in reasons.items()}
-        for move in sorted(reasons, key=lambda move: self._view.services[move.service].name):
+        for move in sorted(reasons, key=lambda move: (-tasks[move], self._view.services[move.service].name)):
             names.setdefault(reasons[move], []).append(self._view.services[move.service].name)
-        commonest = sorted(names, key=lambda why: (why in self._pinned, -len(names[why])))[:MOST_REASONS]
-        return join_parts((f"{format_names(names[why], MOST_REASONS)} (", *why, ")") for why in commonest)
+        sizes = _sum_by_reason(reasons, tasks)
+        largest = sorted(names, key=lambda why: (why in self._pinned, -sizes[why]))[:MOST_REASONS]
+        return join_parts((f"{format_names(names[why], MOST_REASONS)} (", *why, ")") for why in largest)
+
+
+def _sum_by_reason(reasons: Mapping[Move, NoteParts], tasks: Mapping[Move, int]) -> Counter[NoteParts]:
+    sums = Counter[NoteParts]()
+    for move, why in reasons.items():
+        sums[why] += tasks[move]
+    return sums
