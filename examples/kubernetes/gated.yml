@@ -1,5 +1,8 @@
-# swarmlab's strategy chooses the nodes, and kube-scheduler checks each choice and binds the pod:
+# swarmlab's strategy chooses the nodes, and kube-scheduler checks each choice and binds the pod. The gate needs the
+# watchdog, or new pods stay pending while swarmlab is down:
 #
+#     kubectl apply -f examples/kubernetes/swarmlab.yml &&
+#     kubectl rollout status -n swarmlab deployment/swarmlab-watchdog &&
 #     kubectl apply -f examples/kubernetes/gated.yml
 apiVersion: apps/v1
 kind: Deployment

@@ -42,6 +42,7 @@ _WARNINGS = frozenset(
         *("rebalance-halted", "rebalance-refused", "move-failed", "allocation-failed", "proposal-failed"),
         *("certificate-failed", "certificate-expiring", "renewal-failed", "root-rotation-failed", "root-refused"),
         *("state-not-stored", "state-file-ignored", "image-unreadable"),
+        "watchdog-missing",
         *("kubernetes-unreachable", "lease-failed", "right-missing", "write-failed", "gates-late", "pod-refused"),
         *("leader-lost", "wedged", "disk-failed", "state-lost", "hand-over-timed-out", "stop-timed-out"),
         *(

@@ -42,7 +42,7 @@ def test_commands_attach_for_their_own_duration_and_write_nothing(kubernetes, sw
     assert OWN in status.err
     assert "waiting:   2 pods at the gate, 0 for a binding" in status.lines
     code, out, _ = swarmlab("doctor --kube -q -o json")
-    assert (code, [one["check"] for one in json.loads(out)]) == (1, ["gate"])
+    assert (code, [one["check"] for one in json.loads(out)]) == (1, ["watchdog", "gate"])
     out = swarmlab(f"explain --kube pod/{first['metadata']['name']} deploy/web").out
     assert f"  on {first['spec']['nodeName']}, which kube-scheduler chose\n" in out
     assert "waits at the scheduling gate swarmlab.io/placement" in out
@@ -50,6 +50,7 @@ def test_commands_attach_for_their_own_duration_and_write_nothing(kubernetes, sw
     assert versions(kubernetes) == before
 
     monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes,pods")))
+    assert "ok watchdog the watchdog was not checked" in " ".join(swarmlab("doctor --kube").out.split())
     rows = json.loads(swarmlab("sim place --kube --strategy binpack -o json").out)
     assert sorted((row["tasks"]["now"], row["tasks"]["binpack"]) for row in rows) == [(1, 0), (1, 2)]
     monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes")))

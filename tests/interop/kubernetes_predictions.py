@@ -15,11 +15,15 @@ from pathlib import Path
 
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
-from kubernetes_plane import KubernetesPlane, deployment, node
+from interop.kubernetes_search import watchdog
+from kubernetes_plane import GATE, MANIFEST, KubernetesPlane, deployment, node
+from waiting import wait_until
 
 _EXPORT = "kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json"
 #: Longer than the minimum age of a pod that moves, and the plan after it.
 _QUIET_SECONDS = 12
+#: As in the manifest, and as the guide promises.
+_LIMIT_SECONDS, _SCHEDULED_SECONDS = 60, 90
 
 
 def draw_cluster(seed: int) -> tuple[list[dict], list[dict]]:
@@ -52,21 +56,35 @@ def _count_when_quiet(plane: KubernetesPlane) -> Counter:
     return Counter(before.values())
 
 
+def _compare(plane: KubernetesPlane) -> str:
+    environment, export = plane.environment(), plane.directory / "cluster.json"
+    export.write_bytes(subprocess.check_output(shlex.split(_EXPORT), env=environment))
+    report = swarmlab(environment, "ab", f"--workload={export}", "--candidate=rebalance", "--seeds=6", "--jobs=1")
+    assert "verdict: better" in report, report
+    return report
+
+
+def _paste(plane: KubernetesPlane, report: str, environment: dict, *, undo: bool = False, fails: bool = False) -> str:
+    """Run a block of the report outside of the clone, and return its output."""
+    steps, function = re.findall(r"(?s)\S* \( set -e.*?\n *\)\n", report)
+    environment = environment | {"PATH": f"{Path(sys.executable).parent}:{environment['PATH']}"}
+    environment["TMPDIR"] = str(plane.directory)
+    command = ["sh", "-c", f"{function}swarmlab_undo" if undo else steps]
+    done = subprocess.run(command, env=environment, cwd=plane.directory, text=True, capture_output=True, check=False)
+    assert bool(done.returncode) == fails, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
 def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dict]) -> int:
     """Return the largest error of the prediction."""
     plane.create(*nodes, *apps)
     plane.wait_for_pods(sum(app["spec"]["replicas"] for app in apps))
     returned = nodes[-1]["metadata"]["name"]
     set_cordon(plane, returned, False)
-    environment, export = plane.environment(), plane.directory / "cluster.json"
-    export.write_bytes(subprocess.check_output(shlex.split(_EXPORT), env=environment))
-    report = swarmlab(environment, "ab", f"--workload={export}", "--candidate=rebalance", "--seeds=6", "--jobs=1")
-    assert "verdict: better" in report, report
+    report = _compare(plane)
     predicted = {name: int(count) for name, count in re.findall(r"(n\d) (\d+)", re.search("at the end: .*", report)[0])}
     with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])) as attach:
-        environment = attach.environment | {"PATH": f"{Path(sys.executable).parent}:{environment['PATH']}"}
-        loop = re.search(r"(?s)\( set -e.*resume --kube\n *\)\n", report)[0]
-        subprocess.run(["sh", "-e"], input=loop, env=environment, text=True, check=True, stdout=subprocess.DEVNULL)
+        _paste(plane, report, attach.environment)
         found = _count_when_quiet(plane)
     print(f"  predicted {[*predicted.values()]}, got {[found[name] for name in predicted]}")
     assert found[returned], "a gain was promised, but the node stays empty"
@@ -82,4 +100,63 @@ def the_prediction_comes_true(plane: KubernetesPlane) -> None:
     assert max(errors.values()) <= 1, errors
 
 
-CHAPTERS = (the_prediction_comes_true,)
+def _check_nothing_is_left(plane: KubernetesPlane) -> None:
+    namespace = plane.get("namespaces", "swarmlab")  # This control plane has no controller that ends its deletion.
+    plane.wait_for_pods(0, namespace="swarmlab")
+    plane.request("PUT", "/api/v1/namespaces/swarmlab/finalize", namespace | {"spec": {"finalizers": []}})
+    kinds = "ns,clusterroles,clusterrolebindings,roles,rolebindings,leases,cm,sa,deploy,rs,pods"
+    assert "swarmlab" not in plane.kubectl("get", kinds, "-A", "-o", "name")
+    assert "swarmlab" not in plane.kubectl("get", "deploy,rs,pods", "-A", "-o", "json")
+
+
+def _create_uneven(plane: KubernetesPlane) -> str:
+    plane.create(node("n1"), node("n2", unschedulable=True), deployment("web", 4), deployment("api", 2))
+    plane.wait_for_pods(6)
+    set_cordon(plane, "n2", False)
+    return _compare(plane)
+
+
+def no_gate_is_added_without_a_ready_watchdog(plane: KubernetesPlane) -> None:
+    report = _create_uneven(plane).replace("--timeout 5m", "--timeout 3s")
+    plane.kubelets.hold(start=lambda pod: pod["metadata"]["namespace"] == "swarmlab")
+    with AttachProcess(plane) as attach:
+        assert "timed out" in _paste(plane, report, attach.environment, fails=True)
+        plane.patch("deployments", "swarmlab-watchdog", {"spec": {"replicas": 0}}, "swarmlab")
+        assert "timed out" in _paste(plane, report, attach.environment, fails=True)
+    assert GATE not in plane.kubectl("get", "deployments", "-o", "json")
+    plane.create(deployment("by-hand", gated=True))
+    with AttachProcess(plane) as attach:
+        wait_until(lambda: "warning: the watchdog is unready" in attach.log, lambda: attach.log)
+        assert "as in default/by-hand" in swarmlab(attach.environment, "doctor", "--kube", "-q")
+    assert "by-hand" in _paste(plane, report, plane.environment(), undo=True, fails=True)
+    assert plane.get("deployments", "swarmlab-watchdog", "swarmlab")
+    plane.kubectl("delete", "deployments", "by-hand", "api", "--cascade=foreground")
+    _paste(plane, report, plane.environment(), undo=True)
+    _check_nothing_is_left(plane)
+    print("  no Deployment got the gate, and the undo steps keep the watchdog while another one has it")
+
+
+def pods_start_after_attach_is_killed(plane: KubernetesPlane) -> None:
+    report = _create_uneven(plane)
+    with AttachProcess(plane, "--auto") as attach:
+        _paste(plane, report, attach.environment)
+        assert "the watchdog is ready" in swarmlab(attach.environment, "doctor", "--kube")
+        with watchdog(plane, MANIFEST, _LIMIT_SECONDS):
+            plane.wait_for_pods(6, namespace="default")
+            renewed = plane.get("leases", "swarmlab", "kube-system")
+            wait_until(lambda: plane.get("leases", "swarmlab", "kube-system") != renewed, lambda: attach.log, 0.2)
+            attach.kill()
+            killed = time.monotonic()
+            plane.kubectl("drain", "n1")
+            assert GATE in plane.kubectl("get", "pods", "-o", "json")
+            plane.wait_for_pods(6, lambda pod: pod["spec"].get("nodeName") == "n2", namespace="default")
+            seconds = time.monotonic() - killed
+    print(f"  all replacements were scheduled {seconds:.0f} s after the kill")
+    assert seconds <= _SCHEDULED_SECONDS
+    _paste(plane, report, plane.environment(), undo=True)
+    plane.wait_for_pods(6)
+    _check_nothing_is_left(plane)
+    print("  after the undo steps, no gate or object of swarmlab is left")
+
+
+CHAPTERS = (no_gate_is_added_without_a_ready_watchdog, pods_start_after_attach_is_killed, the_prediction_comes_true)

@@ -151,14 +151,17 @@ def a_plan_keeps_the_pods_of_a_service_and_never_gates_the_watchdog(plane: Kuber
 
 
 def wait_for_remedies(environment: dict[str, str], *checks: str) -> str:
-    """Wait until only these checks of `doctor` find something, beside those of late pods. Return the remedies."""
+    """Wait until only these checks of `doctor` find something. Return the remedies.
+
+    Late pods do not count. Nor does the watchdog, which these clusters lack; kubernetes_predictions.py checks that.
+    """
     findings: list[dict] = []
 
     def has_them() -> bool:
         command = [sys.executable, "-m", "swarmlab", "doctor", "--kube", "-o", "json"]
         output = subprocess.run(command, env=environment, capture_output=True, check=False).stdout
         findings[:] = (each for each in json.loads(output) if each.get("remedy"))
-        return {each["check"] for each in findings} - {"services", "tasks"} == set(checks)
+        return {each["check"] for each in findings} - {"services", "tasks", "watchdog"} == set(checks)
 
     wait_until(has_them, lambda: findings, 2)
     remedies = "\n".join(f"  {each['check']}: {each['remedy']}" for each in findings)

@@ -33,6 +33,7 @@ from swarmlab.edges.kubernetes import (
     connect_kubernetes,
 )
 from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
+from swarmlab.formats.kubernetes import watchdog
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.host import LIMITS
@@ -263,9 +264,15 @@ class AttachedKubernetes(AttachedCluster):
                 answered.set()
 
     async def _follow_facts(self) -> None:
+        risk = ""
         while True:
             await asyncio.sleep(_FACTS_SECONDS)
             await self._read_facts()
+            status = self.status
+            before, risk = risk, watchdog.describe_risk(status)
+            if risk and not before:
+                remedy = watchdog.REMEDIES[status.watchdog]
+                self.event_log.record("attach", "watchdog-missing", {"reason": risk, "remedy": remedy})
 
     async def _read_facts(self) -> None:
         """Read the version, the rights of this process, and the Lease if it is no contender."""

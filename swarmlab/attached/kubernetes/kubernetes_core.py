@@ -203,6 +203,8 @@ class KubernetesCore(AttachedCore):
             unmodelled=dict(unmodelled[:LISTED]),
             open_hints=tuple(self._hints.hinted_pods[:LISTED]),
             lacking={each.workload: str(each) for each in self._pod_mover.refused_pods[:LISTED]},
+            watchdog=self._pod_mover.workloads.read_watchdog(),
+            gated_deployments=tuple(self._pod_mover.workloads.list_gated()[:LISTED]),
             released=tuple(sorted(self._mirror.released.values())[:LISTED]),
         )
 

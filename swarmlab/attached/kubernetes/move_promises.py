@@ -16,6 +16,8 @@ from swarmlab.formats.kubernetes.protections import (
     find_misplaced_label,
     find_service_protection,
 )
+from swarmlab.formats.kubernetes.staying_pods import is_system_component
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
 from swarmlab.formats.kubernetes.workload_objects import (
     Deployment,
     DisruptionBudget,
@@ -40,8 +42,9 @@ NOT_ALL_READY = "its Deployment does not have the wanted number of ready pods"
 NOT_ACTING = "this instance does not act: another one holds the Lease, or the API server does not answer"
 _NO_GATE = (
     "its pods are created without the scheduling gate, so a new one could not be sent to a node; to opt in, add "
-    f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment, once the watchdog runs"
+    f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment, {AFTER_WATCHDOG}"
 )
+_STAYS_OUT = "it is a system component or belongs to an operator, so it should not get the scheduling gate"
 _NO_DEPLOYMENT = "its ReplicaSet belongs to no Deployment"
 _START_ANYWAY = (
     f"but pods are moved only by starting the new one first; the annotation {ORDER}={START_FIRST} in the pod template "
@@ -109,7 +112,10 @@ def make_promise(
     if deployment is None:
         return replace(promise, objection=_NO_DEPLOYMENT)
     if not (replica_set.spec.template.spec.has_gate or assumes_gate):
-        return replace(_COMMON, objection=_NO_GATE, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
+        is_system = is_system_component(pod.namespace, replica_set.spec.template.spec.priority_class_name)
+        _, operator = deployment.owner
+        why = _STAYS_OUT if is_system or operator else _NO_GATE
+        return replace(_COMMON, objection=why, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):
         return replace(_COMMON, objection=f"its template has the further gate {other}, which may hold a new pod back")

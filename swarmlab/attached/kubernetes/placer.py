@@ -31,6 +31,7 @@ from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote, to_de
 from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
 from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
@@ -430,5 +431,5 @@ def _why_unbindable(asking: AskingPod) -> str:
         return ""
     return (
         f"swarmlab does not model {', '.join(found)}; with the scheduling gate swarmlab.io/placement instead of the "
-        "schedulerName, kube-scheduler checks the node"
+        f"schedulerName, kube-scheduler checks the node; add it {AFTER_WATCHDOG}"
     )

@@ -144,6 +144,11 @@ class PodMover:
         return dict(self._workloads.unreadable.values())
 
     @property
+    def workloads(self) -> WorkloadIndex:
+        """The objects of the further kinds."""
+        return self._workloads
+
+    @property
     def refused_pods(self) -> list[LackingPods]:
         """What the ReplicaSets lack that cannot create a pod, sorted."""
         failing = (each for each in self._workloads.replica_sets if each.failure)

@@ -6,6 +6,7 @@ from typing import Generic, TypeVar
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import KindUnreadable, ObjectsSeen
 from swarmlab.attached.kubernetes.pod_index import OwnerKey
+from swarmlab.formats.kubernetes import watchdog
 from swarmlab.formats.kubernetes.decoding import ObjectDecoder, read_identity
 from swarmlab.formats.kubernetes.objects import (
     Labels,
@@ -127,6 +128,25 @@ class WorkloadIndex:
             BUDGETS: self.budgets.apply,
         }
         return [*tables[event.path](event)] if event.path in tables else []
+
+    def read_watchdog(self) -> str:
+        """Return `KubernetesStatus.watchdog`. Users may install it in any namespace."""
+        if self.deployments.error or self.replica_sets.error:
+            return ""
+        found = [each for each in self.deployments if each.metadata.name == watchdog.WATCHDOG]
+        if any(each.status.available_replicas for each in found):
+            return watchdog.READY
+        return watchdog.UNREADY if found else watchdog.MISSING
+
+    def list_gated(self) -> list[str]:
+        """Return NAMESPACE/NAME of the Deployments whose newest template has the gate, sorted."""
+        names = set()
+        for deployment in self.deployments:
+            own = deployment.metadata
+            for each in self.replica_sets.group(deployment.key):
+                if each.spec.template.spec.has_gate and each.metadata.annotations.revision == own.annotations.revision:
+                    names.add(f"{own.namespace}/{own.name}")
+        return sorted(names)
 
     def services_of(self, namespace: str, labels: Labels) -> list[KubernetesService]:
         """Return the Services that send requests to a pod with these labels, by name."""

@@ -29,6 +29,7 @@ def attach_arguments(parser: Parser) -> None:
     With --kube, the strategy also places the pods that opt in. For a pod with the scheduling gate
     swarmlab.io/placement, it suggests a node, which kube-scheduler checks. A pod with 'schedulerName: swarmlab' is
     bound directly. Only Deployments with the gate are moved. Multiple instances elect a leader through a Lease.
+    Install the watchdog before you add the gate: see 'swarmlab help kubernetes'.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "rebalance automatically")

@@ -16,6 +16,7 @@ from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
 from swarmlab.edges.stacked_context import CleanupStack
+from swarmlab.formats.kubernetes import watchdog
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import printable
 
@@ -99,6 +100,11 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
                 _say(text)
         else:
             _say("it only reads: no pod is placed or moved")
+        status = cluster.status
+        if risk := watchdog.describe_risk(status):
+            _say(f"warning: {risk}; {watchdog.REMEDIES[status.watchdog]}")
+        else:
+            _say(watchdog.NOTES[status.watchdog])
         yield cluster
 
 

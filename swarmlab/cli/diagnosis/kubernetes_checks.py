@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, ClusterFacts, problem
 from swarmlab.cli.output.formats import count_text, some_names
+from swarmlab.formats.kubernetes import watchdog
 from swarmlab.scheduling.facts.pending_causes import GATES, read_cause
 
 #: The versions of Kubernetes on which pods were placed and moved.
@@ -72,7 +73,8 @@ def _version(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     if any(re.match(rf"v?{re.escape(each)}\b", status.version) for each in TESTED_VERSIONS):
         return f"Kubernetes {status.version}"
     text = f"Kubernetes {status.version or 'of an unknown version'} was not tested, only {', '.join(TESTED_VERSIONS)}"
-    return [problem(text, "prefer the gate to 'schedulerName: swarmlab', and watch the share of followed hints")]
+    remedy = f"prefer the gate to 'schedulerName: swarmlab' {watchdog.AFTER_WATCHDOG}"
+    return [problem(text, f"{remedy}, and watch the share of followed hints")]
 
 
 def _rights(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
@@ -125,13 +127,19 @@ def _gate(facts: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     if misspelt:
         pod, gate = min(misspelt)
         text = f"{pod} waits at the gate {gate}, which neither swarmlab nor its watchdog opens"
-        return [problem(text, f"name the gate {_GATE} in its template", severe=True)]
+        return [problem(text, f"name the gate {_GATE} in its template, {watchdog.AFTER_WATCHDOG}", severe=True)]
     later = sorted(task.annotations.name for task in facts.tasks if _gates_of(task) > {_GATE})
     if later and not (status.gated_count or status.is_acting or status.lease_holder):
         text = f"pods have the gate {_GATE} beside another one, and no instance acts: {_pods(later, len(later))}"
         return [problem(text, "start 'swarmlab attach --kube', or keep the watchdog until the other gates have opened")]
-    watchdog = f"apply the watchdog of {_MANIFEST}, which opens the gates"
-    return _waiting_pods(status, status.gated, status.gated_count, "at the gate swarmlab.io/placement", watchdog)
+    otherwise = f"apply the watchdog of {_MANIFEST}, which opens the gates"
+    return _waiting_pods(status, status.gated, status.gated_count, "at the gate swarmlab.io/placement", otherwise)
+
+
+def _watchdog(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if risk := watchdog.describe_risk(status):
+        return [problem(risk, watchdog.REMEDIES[status.watchdog])]
+    return watchdog.NOTES[status.watchdog]
 
 
 def _binding(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
@@ -165,7 +173,7 @@ def _unmodelled(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     pods: dict[str, list[str]] = defaultdict(list)
     for pod, what in sorted(status.unmodelled.items()):
         pods[what].append(pod)
-    remedy = "give them the gate swarmlab.io/placement instead of 'schedulerName: swarmlab'"
+    remedy = f"give them the gate {_GATE} instead of 'schedulerName: swarmlab', {watchdog.AFTER_WATCHDOG}"
     return [
         problem(f"pods are not bound, since only kube-scheduler can judge {what}: {some_names(names)}", remedy)
         for what, names in pods.items()
@@ -227,6 +235,7 @@ KUBERNETES_CHECKS: Mapping[str, Check] = {
     "rights": _with_status(_rights),
     "lease": _with_status(_lease, is_live=True),
     "nodes": _with_status(_nodes, is_live=True),
+    "watchdog": _with_status(_watchdog, is_live=True),
     "gate": _with_status(_gate, is_live=True),
     "binding": _with_status(_binding, is_live=True),
     "hints": _with_status(_hints),

@@ -2,6 +2,8 @@
 
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.pod_mounts import SAFE_TO_EVICT
+from swarmlab.formats.kubernetes.store_labels import SYSTEM_NAMESPACE
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, MoveRules, split_list
 
 #: The scheduling gate and the name of the scheduler with which a pod opts in.
@@ -29,7 +31,7 @@ _PORTABLE_VOLUMES = frozenset(
 )
 _BOUND_BY_SWARMLAB = (
     f"it has schedulerName {SCHEDULER_NAME}, but only pods that kube-scheduler binds are moved; to opt in, give its "
-    f"template the scheduling gate {GATE} instead"
+    f"template the scheduling gate {GATE} instead, {AFTER_WATCHDOG}"
 )
 
 
@@ -84,3 +86,8 @@ def find_veto(pod: Pod) -> str:
             if value is not None and str(value).lower() not in harmless:
                 return f"it has {key}={value}"
     return ""
+
+
+def is_system_component(namespace: str, priority_class: str) -> bool:
+    """Return whether the cluster itself may depend on such pods, so that no advice gives them the gate."""
+    return namespace == SYSTEM_NAMESPACE or priority_class.startswith("system-")  # Kubernetes reserves this prefix.

@@ -101,6 +101,7 @@ class TemplateSpec(KubernetesValue, frozen=True, kw_only=True):
 
     containers: tuple[TemplateContainer, ...] = ()
     scheduling_gates: tuple[Mapping[str, str], ...] = ()
+    priority_class_name: str = ""
     readiness_gates: tuple[KubernetesValue, ...] = ()
 
     @property

@@ -4,7 +4,6 @@ Where a default differs between the two, a command has the simulated value, or a
 docs/reference/statistics.md lists these differences.
 """
 
-import json
 import shlex
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -14,7 +13,9 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.formats.kubernetes.staying_pods import GATE
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
+from swarmlab.formats.kubernetes.watchdog import WATCHDOG
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands
+from swarmlab.laboratory.ab.gate_commands import UNDO, write_opt_in, write_opt_out
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import (
     DOCKER,
@@ -45,9 +46,11 @@ _PROMETHEUS = (
 )
 _POD_QUERIES = f"Set {_SAMPLES}.service_cpu and {_SAMPLES}.service_memory to queries for one pod of each workload."
 _OPT_IN = (
-    "Only pods that opt in are placed or moved. First install the watchdog ('swarmlab help kubernetes'), or new pods "
-    f"stay pending whenever attach is down. Then add 'schedulingGates: [{{name: {GATE}}}]' to their templates, which "
-    "starts a rollout."
+    "Only pods that opt in are placed or moved. First install the watchdog, or new pods stay pending whenever attach "
+    "is down: 'swarmlab demo examples && kubectl apply -f examples/kubernetes/swarmlab.yml && kubectl rollout status "
+    f"-n swarmlab deployment/{WATCHDOG}'. Once that succeeds, add 'schedulingGates: [{{name: {GATE}}}]' to their "
+    "templates, which starts a rollout. Skip system components, and workloads that an operator owns. To undo it, see "
+    "'Uninstall' in 'swarmlab help kubernetes'."
 )
 _WAITS_FOR_DATA = (
     "There, a replica with a local volume waits for a failed node. In the simulation it started on another one, as "
@@ -57,20 +60,13 @@ _ROLLOUTS = (
     "Paste the block while attach runs. If the watchdog is missing, it installs that, with cluster-wide RBAC rules; "
     "the watchdog opens gates while attach is down. Then it adds the scheduling gate to these Deployments, and so "
     "replaces their pods once. Keep their order: a single replica stays where its rollout puts it. After a failed "
-    "rollout, moves stay paused until you repeat the block. To undo it, see 'Uninstall' in 'swarmlab help kubernetes'."
-)
-_INSTALL_WATCHDOG = (
-    "examples=$(mktemp -d)",
-    'swarmlab demo examples "$examples"',
-    "kubectl get -n swarmlab deployment/swarmlab-watchdog ||",  # Users adapt the manifest.
-    '  kubectl apply -f "$examples/kubernetes/swarmlab.yml"',
-    "kubectl rollout status -n swarmlab deployment/swarmlab-watchdog --timeout 5m",
+    "rollout, moves stay paused until you repeat the block. To undo it, stop attach, and type "
+    f"{UNDO}: it removes these gates and their revisions, and then the namespace swarmlab and its other objects."
 )
 _NO_DEPLOYMENTS = (
     "The export lacks Deployments, so the prediction assumes that all have yet to opt in, and can do so safely. For "
     "their rollout commands, use 'kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json'."
 )
-_GATE_PATCH = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [{"name": GATE}]}}}})
 _DOCKER_KEEPS = (
     "There, a service cannot move for an hour after an update, nor if its image declares a volume or cannot be read. "
     "'swarmlab rebalance plan' says why tasks do not move."
@@ -191,7 +187,8 @@ def write_commands(
             lines = (*(shlex.join(["docker", "pull", image]) for image in origin.unread_images), *lines)
             needs.insert(0, _PULLS)
         if lines and cluster == KUBERNETES and origin.opt_ins and not origin.lacks_deployments:
-            lines += _write_opt_in(origin.opt_ins, pauses=live.mode == AUTO)
+            lines += write_opt_in(origin.opt_ins, pauses=live.mode == AUTO)
+            lines += write_opt_out(origin.opt_ins)
         found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
     return found
 
@@ -287,22 +284,6 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
         needs.append(f"Do not opt in {join_names(origin.staying_out)}: a rollout may lose data or cause downtime.")
     rollouts = _NO_DEPLOYMENTS if origin.lacks_deployments else _ROLLOUTS
     return commands, [*needs, rollouts if origin.opt_ins else _OPT_IN]
-
-
-def _write_opt_in(deployments: tuple[str, ...], *, pauses: bool) -> tuple[str, ...]:
-    """Return the lines of a subshell that waits for the watchdog, and rolls out one Deployment after the other.
-
-    `pauses`: no pod moves meanwhile, since that would change the nodes of the later rollouts.
-    """
-    target = '-n "${d%/*}" "deployment/${d#*/}"'
-    loop = (
-        f"for d in {shlex.join(deployments)}; do",
-        f"  kubectl patch {target} -p {shlex.quote(_GATE_PATCH)}",
-        f"  kubectl rollout status {target}",
-        "done",
-    )
-    rollouts = ("swarmlab rebalance pause --kube", *loop, "swarmlab rebalance resume --kube") if pauses else loop
-    return ("( set -e", *(f"  {line}" for line in (*_INSTALL_WATCHDOG, *rollouts)), ")")
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

@@ -240,7 +240,7 @@ def _write_spare_notes(results: Sequence[api.RebalanceNode], view: SchedulerView
         return format_names(sorted(services[each].name for each in set(ids) if each in services))
 
     if opting := [each for result in results for each in result.needs_opt_in]:
-        yield f"these workloads would have to opt in first, with the scheduling gate: {to_names(opting)}"
+        yield f"these workloads would have to opt in first, with the watchdog and then the gate: {to_names(opting)}"
     if not any(result.can_go for result in results):
         return
     guests = {task.service_id for node in snapshot.nodes() for task in find_guests(snapshot, node)} & services.keys()

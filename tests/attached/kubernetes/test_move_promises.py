@@ -38,6 +38,7 @@ def mounting(volume: Json, *, read_only: bool = False) -> Json:
     [
         ({"gated": False}, "to opt in, add 'schedulingGates: [{name: swarmlab.io/placement}]' to the pod template"),
         ({"gated": False, **mounting({"emptyDir": {}})}, "to opt in"),
+        ({"gated": False, "priorityClassName": "system-node-critical"}, "should not get the scheduling gate"),
         ({"schedulerName": "swarmlab"}, "it has schedulerName swarmlab"),
         (mounting({"persistentVolumeClaim": {"claimName": "db"}}), "it has the claim db"),
         (mounting({"ephemeral": {}}), "its volume data is of the kind ephemeral"),

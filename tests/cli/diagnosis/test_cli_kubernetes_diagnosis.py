@@ -31,6 +31,8 @@ def problems(status: api.KubernetesStatus, **facts: object) -> list[tuple[str, L
     [
         ACTING,
         READING,
+        replace(ACTING, watchdog="missing"),
+        replace(ACTING, watchdog="ready", gated_deployments=("a/w",)),
         replace(ACTING, **GATED, released=("a/w0",), hints=100, followed_hints=90),
         replace(ACTING, hints=3, followed_hints=2),
         replace(READING, **GATED, released=("a/w0",), lease_holder="other"),
@@ -50,6 +52,9 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
             ERROR,
             "out of date, so nothing is placed or moved: refused",
         ),
+        (replace(ACTING, watchdog="missing", gated_deployments=("a/w",)), "watchdog", WARNING, "as in a/w, stay"),
+        (replace(ACTING, watchdog="missing", hints=1), "watchdog", WARNING, "'kubectl apply -f examples/"),
+        (replace(ACTING, watchdog="unready", **GATED), "watchdog", WARNING, "'kubectl describe"),
         (replace(ACTING, write_error="patch failed"), "server", WARNING, "patch failed"),
         (replace(ACTING, version="v1.35.0"), "versions", WARNING, "v1.35.0 was not tested, only 1.31, 1.33, 1.34"),
         (replace(ACTING, version="v1.340.0"), "versions", WARNING, "was not tested"),

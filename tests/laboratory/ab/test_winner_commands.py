@@ -22,8 +22,9 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.advice import _describe_standstill, _find_winners
-from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, _write_opt_in, find_origin, write_commands
+from swarmlab.laboratory.ab.cluster_commands import WorkloadOrigin, find_origin, write_commands
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER
+from swarmlab.laboratory.ab.gate_commands import write_opt_in, write_opt_out
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run, RunResult
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import Host
@@ -197,8 +198,9 @@ def test_each_report_ends_with_the_command():
     files = [word for form in ("markdown", "html", "json") for word in (f"--{form}", f"report.{form}")]
     done = run_ab("--workload", "c.json", "--seeds", "6", "--set", f"rebalancer.shared={folder}", *files)
     command = f"swarmlab attach --kube --auto --strategy rebalance --shared '{folder}'"
-    lines = [line.removeprefix("    ") for line in done.lines[-15:-1]]
+    lines = [line.removeprefix("    ") for line in done.lines[done.lines.index(f"    {command}") : -1]]
     assert lines[:2] == [command, "( set -e"]
+    assert "swarmlab_undo() ( set -e" in lines
     block = "\n".join(lines)
     assert parse(command).shared == [folder]
     assert f"````sh\n{block}\n````" in Path("report.markdown").read_text()
@@ -318,10 +320,11 @@ def test_a_standstill_is_explained_by_the_note_that_has_a_setting():
 
 @pytest.mark.parametrize(
     ("failing", "patches"),
-    [("nothing", 2), ("apply", 2), ("get", 2), ("get*|*apply", 0), ("watchdog", 0), ("patch", 1)],
+    [("nothing", 2), ("apply", 2), ("get", 2), ("get*|*apply", 0), ("watchdog", 0), ("wait", 0), ("patch", 1)],
 )
 def test_no_gate_is_added_after_a_failed_step(failing, patches):
     fakes = f'swarmlab() {{ :; }}; mktemp() {{ :; }}; kubectl() {{ echo "$1"; case "$*" in *{failing}*) false; esac; }}'
-    script = "\n".join([fakes, *_write_opt_in(("shop/web", "shop/api"), pauses=True), "echo shell-lives"])
+    names = "shop/web", "shop/api"
+    script = "\n".join([fakes, *write_opt_in(names, pauses=True), *write_opt_out(names), "echo shell-lives"])
     called = subprocess.check_output(["sh"], input=script, text=True).split()
     assert (called.count("patch"), called[-1]) == (patches, "shell-lives")

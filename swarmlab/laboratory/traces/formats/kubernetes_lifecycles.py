@@ -17,6 +17,7 @@ from swarmlab.formats.kubernetes.staying_pods import (
     GATE,
     SCHEDULER_NAME,
     find_veto,
+    is_system_component,
     read_allowed,
 )
 from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, KubernetesService, TemplateMeta
@@ -65,7 +66,8 @@ class LifecycleReader:
         if owner:
             has_operator = any(each.controller for each in owner.metadata.owner_references)
             can_roll_out = not (owner.spec.paused or has_operator)
-        opt_in = _find_opt_in(pod, kind) if is_outside and can_roll_out and not protection else ""
+        priority_class = owner.spec.template.spec.priority_class_name if owner else ""
+        opt_in = _find_opt_in(pod, kind, priority_class) if is_outside and can_roll_out and not protection else ""
         return PodLifecycle(
             toleration_seconds=None if claims else _find_toleration_seconds(pod),
             is_stateful=pod.owner.kind == "StatefulSet",
@@ -122,12 +124,12 @@ def _find_toleration_seconds(pod: Pod) -> int | None:
     return next(times, DEFAULT_TOLERATION_SECONDS)
 
 
-def _find_opt_in(pod: Pod, kind: TaskKind) -> str:
+def _find_opt_in(pod: Pod, kind: TaskKind, priority_class: str) -> str:
     """Return `PodLifecycle.opt_in`; nothing if the mover would protect the pod, or the system owns it."""
     namespace, suffix = pod.metadata.namespace, f"-{pod.metadata.labels.get(TEMPLATE_HASH, '')}"
     if pod.owner.kind != "ReplicaSet" or not pod.owner.name.endswith(suffix):
         return ""
-    if namespace == "kube-system" or pod.spec.priority >= _SYSTEM_PRIORITY:
+    if is_system_component(namespace, priority_class) or pod.spec.priority >= _SYSTEM_PRIORITY:
         return ""
     has_data = kind.rules is not None and any(data.is_local for data in find_mounted_data(kind.rules.task))
     if MoveRules.OBJECTION in kind.labels or find_veto(pod) or (has_data and VOLUMES not in read_allowed(pod)):

@@ -1,0 +1,32 @@
+"""The watchdog, which opens scheduling gates while swarmlab is down: its name, its states, and the texts about it."""
+
+from swarmlab import api
+
+#: The name of its Deployment.
+WATCHDOG = "swarmlab-watchdog"
+#: Values of `KubernetesStatus.watchdog`.
+READY, UNREADY, MISSING = "ready", "unready", "missing"
+#: Part of each text that recommends the gate.
+AFTER_WATCHDOG = "once the watchdog is ready (see 'swarmlab help kubernetes')"
+#: {state: what to do}
+REMEDIES = {
+    MISSING: "run 'swarmlab demo examples', and then 'kubectl apply -f examples/kubernetes/swarmlab.yml'",
+    UNREADY: "'kubectl describe deployments,pods --namespace swarmlab' shows why",
+}
+#: {state: its text while no workload is at risk}
+NOTES = {
+    READY: "the watchdog is ready",
+    UNREADY: "the watchdog is not ready; add the gate to no workload until it is",
+    MISSING: "the watchdog is not installed; add the gate to no workload until it is ready",
+    "": "the watchdog was not checked: that needs the RBAC permissions to list and watch deployments and replicasets",
+}
+
+
+def describe_risk(status: api.KubernetesStatus) -> str:
+    """Return the warning for gated workloads without a watchdog; empty if there are none, or that is unknown."""
+    names = status.gated_deployments or status.gated
+    # The templates of Jobs and StatefulSets are not read, but their pods get hints.
+    if status.watchdog not in REMEDIES or not (names or status.hints):
+        return ""
+    example = f", as in {names[0]}," if names else ""
+    return f"the watchdog is {status.watchdog}, so new pods with the gate{example} stay pending while attach is down"
