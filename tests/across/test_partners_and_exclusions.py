@@ -9,6 +9,8 @@ from across.simulated_swarm import SimulatedSwarm
 from swarmlab import api
 from swarmlab.cli.diagnosis import doctor_checks
 from swarmlab.cli.run.live_view import pending_lines
+from swarmlab.control_plane.manager.meter.meter import StoreCounters
+from swarmlab.framework.metrics.registry import MetricRegistry
 from swarmlab.scheduling.facts.service_health import find_problems
 
 PLUGIN = '''
@@ -324,3 +326,30 @@ def test_a_global_service_yields_to_a_task_that_has_long_been_without_a_node(sta
     swarm.pass_time("1m")
     swarm.type(f"node update --availability active {node}")
     assert swarm.running("db") == {node: 1}
+
+
+def test_a_global_task_that_never_starts_fails_an_update_that_has_reached_other_nodes(start):
+    swarm = start()
+    swarm.type("service create --name logs --mode global --update-parallelism 0 app")
+    swarm.type("service create --name big --reserve-cpu 3 app", "service update --reserve-cpu 2 logs")
+    swarm.pass_time("15m")
+    assert swarm.service("logs").update_status.state is api.UpdateState.PAUSED
+
+
+def test_the_gauge_of_desired_replicas_follows_the_exclusions(start):
+    swarm, registry = start(), MetricRegistry()
+    counters, desired = StoreCounters(registry, swarm.view), []
+    swarm.cluster.subscribe(lambda event: counters.apply_commit(event.view, event.changes, swarm.cluster.events.now))
+    create_global(swarm)
+    for change in ("--label-add a=b w1", "--availability drain w2", "--availability active --label-rm reserved w2"):
+        swarm.type(f"node update {change}")
+        counters.write_gauges()
+        desired.append(registry.snapshot()["swarmlab_service_replicas_desired"]["logs",])
+    assert desired == [2, 2, 3]
+
+
+def test_a_forecast_leaves_out_the_excluded_node(start):
+    swarm = start()
+    create_global(swarm, "--affinity node.hostname==w1")
+    result = swarm.run("plan add-node --like w1")
+    assert (result.code, "logs" in result.out) == (0, False), result

@@ -97,3 +97,18 @@ def test_a_partner_that_is_removed_after_its_move_excuses_nothing(run):
     site["services"]["fixed"] = {"cpus": 8}
     site["services"]["db"]["labels"] = {"swarmlab.rebalance.allow": "one-replica"}
     assert run("sim run --strategy rebalance", site)["metrics"]["hard_violations"] > 17 / 20
+
+
+def test_one_hard_term_among_soft_ones_gives_the_metric(run):
+    site = a_site("service==db", [])
+    site["services"]["db"]["labels"] = {"swarmlab.affinity.a": "service!=self weight=1"}
+    assert run("sim run", site)["metrics"]["hard_violations"] == 0
+
+
+def test_a_task_counts_as_pending_once_its_small_node_is_no_longer_excluded(run):
+    deploy = {"mode": "global", "resources": {"reservations": {"cpus": "3"}}}
+    stack = {"services": {"logs": {"image": "app", "deploy": deploy}}}
+    hook = "filter(task, node): return node.cpus == 4 or task.age_seconds > 60"
+    cluster = "1x4cpu/8GiB+1x8cpu/8GiB+1x2cpu/8GiB"
+    metrics = run(f"sim run --cluster {cluster} --plugin ./mine.py --horizon 10m", stack, hook)["metrics"]
+    assert (metrics["placed"], metrics["unplaced"]) == (2, pytest.approx(1 / 3))
