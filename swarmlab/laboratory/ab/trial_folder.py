@@ -15,7 +15,15 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
-from swarmlab.laboratory.experiment.results import RUN_COLUMNS, RUN_FILES, load, read_rows, save, write_rows
+from swarmlab.laboratory.experiment.results import (
+    RUN_COLUMNS,
+    RUN_FILES,
+    load,
+    make_results_directory,
+    read_rows,
+    save,
+    write_rows,
+)
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
@@ -82,6 +90,7 @@ class TrialFolder:
         return {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
 
     def _write_runs(self) -> None:
+        make_results_directory(self._directory)
         draft = self._directory / f".{RUNS}"
         try:
             (self._directory / JOBS).unlink(missing_ok=True)

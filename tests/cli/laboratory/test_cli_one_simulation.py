@@ -9,6 +9,7 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.laboratory.experiment import scenario_run, trace_run
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.arm_recorder import SAMPLES
 from swarmlab.laboratory.experiment.measures import ADVISORY
@@ -35,13 +36,14 @@ def in_an_empty_folder(tmp_path, monkeypatch):
     ],
 )
 def test_ab_simulates_each_arm_and_seed_once(words, cluster, picture, monkeypatch):
-    runs, create = [], simulation.RunMetrics
+    runs, create = [], trace_run.RunMetrics
 
     def count(run, observed, *more, **named):
         runs.append((run.strategy, run.seed, type(observed).__name__))
         return create(run, observed, *more, **named)
 
-    monkeypatch.setattr(simulation, "RunMetrics", count)
+    for module in scenario_run, trace_run:
+        monkeypatch.setattr(module, "RunMetrics", count)
     flags = "--candidate binpack --seeds 2 --jobs 1 --report-only --grafana --html page"
     assert run_command(["ab", *words, *flags.split()]).code == 0
     assert sorted(runs) == [(arm, seed, cluster) for arm in ("binpack", "spread") for seed in (1, 2)]
@@ -56,7 +58,12 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
     assert recorded.samples
     assert recorded.scene.json
     metrics = {name: (plain if name in ADVISORY else recorded).metrics[name] for name in recorded.metrics}
-    assert replace(recorded, run=run, samples=(), scene=None, metrics=metrics) == plain
+    assert (
+        replace(
+            recorded, run=replace(recorded.run, samples=False, scene=False), samples=(), scene=None, metrics=metrics
+        )
+        == plain
+    )
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):

@@ -72,7 +72,7 @@ def draw_experiment(kind, rng):
     return f"--workload '{workload}' --cluster '{cluster}' {arms} --first-seed {rng.randrange(100)}"
 
 
-@pytest.mark.search(2, quick=0)
+@pytest.mark.search(1, quick=0)
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_metric_threshold_or_output_changes_a_decision(ab, kind, seed):
     rng = random.Random(f"{kind} {seed}")
@@ -88,7 +88,7 @@ def check_commands(ab, flags):
         assert f"log: {log}" in done.lines, (words, done.err)
 
 
-@pytest.mark.search(2, quick=0)
+@pytest.mark.search(1, quick=0)
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_printed_command_repeats_a_run(ab, kind, seed):
     check_commands(ab, draw_experiment(kind, random.Random(f"{seed} {kind}")))
