@@ -188,7 +188,7 @@ def test_balance_keeps_a_weighted_term_and_says_so():
     cluster.wait(20)
     assert (cluster.moves, cluster.counts("web")) == (0, cluster.counts("db"))
     [note] = plan(cluster).notes
-    assert "stays empty: db (it has one replica; the label" in note
+    assert "stays empty: db (it prefers its node" in note, "allowing its downtime would not help"
     assert "web (it prefers its node, by affinity: service==db weight=3; it may move without" in note
     assert tuple(map(str, cluster.manager.explain_standstill())) == (note,)
 
