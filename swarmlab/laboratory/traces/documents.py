@@ -93,7 +93,12 @@ def _list_visible(path: Path) -> Iterable[Path]:
 
 def _is_stack_file(file: Path) -> bool:
     start = _read_start(file)
-    return is_stack(start) and bool(_SERVICE_KEY.search(start) or ".override." in file.name or has_compose_name(file))
+    if not is_stack(start):
+        return False
+    if _SERVICE_KEY.search(start) or ".override." in file.name or has_compose_name(file):
+        return True
+    base = file.with_name(file.name.partition(".")[0] + file.suffix)  # shop.yml for shop.prod.yml
+    return base != file and base.is_file() and _is_stack_file(base)
 
 
 def _walk_documents(folder: Path) -> Iterator[Path]:

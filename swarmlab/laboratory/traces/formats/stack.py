@@ -25,7 +25,7 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.stack_directory import (
     find_conflicts,
     find_overrides,
-    is_production,
+    may_be_deployed,
     name_stacks,
     select_stacks,
     suggest_workloads,
@@ -114,7 +114,7 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
     bases = merged | {file: conflict.base for file, conflict in conflicts.items() if conflict.base}
     choices = {}
     for file, base in bases.items():
-        if file in errors and base not in errors and (file in merged or is_production(file, files)):
+        if file in errors and base not in errors and (file in merged or may_be_deployed(file)):
             choices[base] = [other for other in bases if bases[other] == base]
     unusable = [*errors, *(file for file, base in merged.items() if base in errors)]
     lines = [f"{path}: {len(errors)} of {len(files)} stack files cannot be used:", *map("  {}".format, errors.values())]

@@ -46,9 +46,11 @@ def select_stacks(path: Path, skip: str, report: SkippedRows) -> list[Path]:
         skipped.update(matches)
     for file in doubtful:
         if file not in skipped:
-            [pattern] = format_skip([file], files)
+            remedy = f"fix its keys, or merge it with FILE?override={file}"
+            if not _is_production(file, [file, *files]):
+                remedy += f"; if it is not deployed, add ?skip={format_skip([file], files)[0]}"
             add = report.doubt if has_compose_name(file) and has_service_keys(file) else report.note
-            add(f"{file} is left out, wanted: a top-level key `services` with images; fix it, or add ?skip={pattern}")
+            add(f"{file} is left out, wanted: the key `services`, with `image` or `deploy` below it; {remedy}")
     if skipped.issuperset(files):
         raise api.InvalidSpec(f"{path}: no stack file{' is left' if files else ''}, wanted: a YAML file with services")
     return [file for file in files if file not in skipped]
@@ -114,9 +116,16 @@ def _read_definitions(file: Path) -> dict[str, bool]:
         return {}  # Reading it as a stack reports the error.
 
 
-def is_production(file: Path, files: Collection[Path]) -> bool:
+def _is_production(file: Path, files: Collection[Path]) -> bool:
     """Return whether the path of one of the files names production, below the directory that they share."""
+    if _NOT_DEPLOYED.search(file.stem):
+        return False
     return _PRODUCTION.search(str(file).removeprefix(commonpath(list(files)))) is not None
+
+
+def may_be_deployed(variant: Path) -> bool:
+    """Return whether a variant's name has a word such as `live` or `eu`, and none such as `dev`."""
+    return bool(_strip_name(variant)) and not _NOT_DEPLOYED.search(variant.stem)
 
 
 def find_conflicts(stacks: Mapping[Path, Stack]) -> dict[Path, StackConflict]:
@@ -151,7 +160,7 @@ def suggest_workloads(
         choices: {file: its overrides, of which the user has to choose one}
     """
     named = [*choices, *chain.from_iterable(choices.values())]
-    if any(is_production(file, files) for file in unusable if file not in named):
+    if any(_is_production(file, files) for file in unusable if file not in named):
         return []
     skipped = list(dict.fromkeys([*unusable, *named]))
     others = [file for file in files if file not in skipped]
@@ -162,8 +171,10 @@ def suggest_workloads(
     names, sources = name_stacks([*others, *choices]), dict[Path, list[str]]()
     for base, overrides in choices.items():
         name = "" if names[base] == stack_name(str(base)) else f"&name={names[base]}"
-        production_first = sorted(overrides, key=lambda file: not is_production(file, files))
+        production_first = sorted(overrides, key=lambda file: not _is_production(file, files))
         sources[base] = [f"{base}?override={file}{name}" for file in production_first]
+        if not _is_production(production_first[0], files):
+            sources[base].append(f"{base}?name={names[base]}")
     lines = ["Choose the override that you deploy; override=A,B merges several:"]
     first = {base: own[0] for base, own in sources.items()}
     for base, own in sources.items():

@@ -215,6 +215,8 @@ def test_an_offer_keeps_the_names_and_the_production_files_of_all_stacks():
     [
         ({"compose.dev.yml": WEB, "compose.prod.yml": WEB}, "compose.dev.yml'"),
         ({"dev/compose.yml": PUBLISHED, "prod/compose.yml": PUBLISHED}, "dev/compose.yml'"),
+        ({"prod/compose.yml": WEB, "prod/compose.dev.yml": WEB, "x.yml": WEB}, "compose.dev.yml'"),
+        ({"docker-stack.yml": WEB, "compose.yml": WEB}, "compose.yml'"),
         ({"a.yml": WEB, "b.prod.yml": scaled("many", "image: b, ")}, ""),
         ({"x/a.yml": WEB, "b.yml": WEB, "b.prod.yml": scaled("many")}, ""),
         ({"a.yml": WEB, "a.prod.yml": scaled(2), "a.dev.yml": scaled(3)}, "a.dev.yml'"),
@@ -246,6 +248,20 @@ def test_a_file_that_resembles_a_stack_is_named(name, text, kind):
     assert kind not in open_trace(f"lab{remark.split()[-1]}").about
 
 
-def test_an_override_with_a_compose_name_needs_no_image_or_deploy_key():
-    write({"compose.yml": WEB, "compose.prod.yml": "services: {web: {scale: 4}}"})
+@pytest.mark.parametrize(("base", "override"), [("compose.yml", "compose-prod.yml"), ("shop.yml", "shop.prod.yml")])
+def test_an_override_that_is_named_so_needs_no_image_or_deploy_key(base, override):
+    write({base: WEB, override: "services: {web: {scale: 4}}"})
+    write(dict.fromkeys(["homer.yml", "homer.eu.yml", "lone.eu.yml"], "services: [{name: a}]"))
+    Path("lab/compose.old.yml").symlink_to("gone")
     assert len(open_trace("lab")) == 4
+
+
+def test_without_a_production_file_each_variant_and_the_base_are_offered():
+    write({"compose.yml": WEB, "compose.live.yml": scaled(6, "image: a, "), "compose.dev.yml": scaled(2, "image: a, ")})
+    assert [len(open_trace(each)) for each in list_offers()] == [6, 2, 1]
+
+
+def test_a_production_file_with_a_typo_has_to_be_fixed():
+    write({"compose.yml": WEB, "compose.prod.yml": scaled(3).replace("services", "servces")})
+    [doubt] = open_trace("lab").about["doubts"]
+    assert "skip" not in doubt
