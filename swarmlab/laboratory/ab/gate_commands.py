@@ -1,14 +1,15 @@
 """The shell blocks that add the scheduling gate to Deployments, and remove it again.
 
 Each is a subshell that stops at the first failure, and can be repeated. No gate exists without a watchdog: that is
-ready before the first gate is added, and deleted after the last one is gone.
+ready before the first gate is added, and deleted after the last one is gone. Steps also have `|| exit`, since shells
+ignore `set -e` in a block that is followed by `&&`.
 """
 
 import json
 import shlex
 from collections.abc import Sequence
 
-from swarmlab.formats.kubernetes.staying_pods import GATE
+from swarmlab.formats.kubernetes.staying_pods import GATE, SCHEDULER_NAME
 from swarmlab.formats.kubernetes.watchdog import WATCHDOG
 
 #: The shell function that undoes the steps. Pasting its definition changes nothing.
@@ -28,14 +29,14 @@ def write_opt_in(deployments: Sequence[str], *, pauses: bool) -> tuple[str, ...]
     """
     rollouts = _to_loop(deployments, *_write_rollout({"name": GATE}))
     if pauses:
-        rollouts = ("swarmlab rebalance pause --kube", *rollouts, "swarmlab rebalance resume --kube")
+        rollouts = ("swarmlab rebalance pause --kube || exit", *rollouts, "swarmlab rebalance resume --kube")
     return _to_subshell(
         *_WRITE_MANIFEST,
         f"kubectl get {_WATCHDOG} ||",  # Users adapt the manifest.
         f"  kubectl apply -f {_MANIFEST}",
-        f"kubectl rollout status {_WATCHDOG} --timeout 5m",
+        f"kubectl rollout status {_WATCHDOG} --timeout 5m || exit",
         # A rollout to 0 replicas also succeeds.
-        f"kubectl wait {_WATCHDOG} --for 'jsonpath={{.status.availableReplicas}}' --timeout 5s",
+        f"kubectl wait {_WATCHDOG} --for 'jsonpath={{.status.availableReplicas}}' --timeout 5s || exit",
         *rollouts,
     )
 
@@ -45,7 +46,8 @@ def write_opt_out(deployments: Sequence[str]) -> tuple[str, ...]:
     columns = ":.metadata.name,:.metadata.ownerReferences[0].name,:.spec.replicas,:..schedulingGates"
     rollouts = _to_loop(
         deployments,
-        f'[ -n "$(kubectl get {_DEPLOYMENT} --ignore-not-found)" ] || continue',
+        f"found=$(kubectl get {_DEPLOYMENT} --ignore-not-found) || exit",
+        '[ -n "$found" ] || continue',
         *_write_rollout({"name": GATE, "$patch": "delete"}),
         # With these revisions, `kubectl rollout undo` would bring the gate back.
         f"kubectl get {_NAMESPACE} rs -o 'custom-columns={columns}' |",
@@ -54,10 +56,15 @@ def write_opt_out(deployments: Sequence[str]) -> tuple[str, ...]:
     )
     first, *others = _to_subshell(
         *rollouts,
-        "kubectl wait pods -A -l swarmlab.io/released --for delete --timeout 3m",  # The watchdog ends a broken move.
+        # The watchdog ends an interrupted move.
+        "kubectl wait pods -A -l swarmlab.io/released --for delete --timeout 3m || exit",
         "left=$(kubectl get deploy,rs,rc,sts,ds,cronjobs,jobs,pods -A "
-        "-o custom-columns=:.kind,:.metadata.namespace,:.metadata.name,:..schedulingGates)",
-        f"if echo \"$left\" | grep {GATE}; then echo 'These have the gate, so the watchdog stays.'; exit 1; fi",
+        "-o custom-columns=:.kind,:.metadata.namespace,:.metadata.name,:..schedulingGates,:..schedulerName) || exit",
+        f"if echo \"$left\" | grep -E '{GATE}| {SCHEDULER_NAME}$'; then",
+        "  echo 'These still need swarmlab. Change or delete them, and repeat this.'; exit 1; fi",
+        "left=$(kubectl get -n swarmlab all,secrets,pvc -o name) || exit",
+        'if echo "$left" | grep / | grep -v /swarmlab; then',
+        "  echo 'These would be lost with the namespace swarmlab. Move or delete them, and repeat this.'; exit 1; fi",
         *_WRITE_MANIFEST,
         f"kubectl delete --ignore-not-found --wait=false -f {_MANIFEST}",
     )
@@ -66,7 +73,10 @@ def write_opt_out(deployments: Sequence[str]) -> tuple[str, ...]:
 
 def _write_rollout(gate: dict[str, str]) -> tuple[str, str]:
     patch = json.dumps({"spec": {"template": {"spec": {"schedulingGates": [gate]}}}})
-    return f"kubectl patch {_DEPLOYMENT} -p {shlex.quote(patch)}", f"kubectl rollout status {_DEPLOYMENT}"
+    return (
+        f"kubectl patch {_DEPLOYMENT} -p {shlex.quote(patch)} || exit",
+        f"kubectl rollout status {_DEPLOYMENT} || exit",
+    )
 
 
 def _to_loop(deployments: Sequence[str], *lines: str) -> tuple[str, ...]:

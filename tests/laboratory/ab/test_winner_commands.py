@@ -328,3 +328,24 @@ def test_no_gate_is_added_after_a_failed_step(failing, patches):
     script = "\n".join([fakes, *write_opt_in(names, pauses=True), *write_opt_out(names), "echo shell-lives"])
     called = subprocess.check_output(["sh"], input=script, text=True).split()
     assert (called.count("patch"), called[-1]) == (patches, "shell-lives")
+
+
+@pytest.mark.parametrize(
+    ("case", "deletes"),
+    [
+        ("*cronjobs*) echo Pod swarmlab swarmlab none default-scheduler", True),
+        ("*cronjobs*) echo Job a b swarmlab.io/placement default-scheduler", False),
+        ("*cronjobs*) echo Job a b none swarmlab", False),
+        ("*secrets*) echo pod/swarmlab-watchdog-1", True),
+        ("*secrets*) echo secret/mine", False),
+        *(
+            (f"*{step}*) false", False)
+            for step in ("get*deployment/", "patch", "rollout", "wait", "cronjobs", "secrets")
+        ),
+    ],
+)
+def test_the_watchdog_is_deleted_only_if_nothing_needs_it(case, deletes):
+    kubectl = f'kubectl() {{ case "$*" in delete*) echo deleted;; {case};; *) echo found; esac; }}'
+    lines = ["swarmlab() { :; }; mktemp() { :; }", kubectl, *write_opt_out(["a/b"]), "swarmlab_undo && echo ok; :"]
+    said = subprocess.check_output(["sh"], input="\n".join(lines), text=True).split()
+    assert ("deleted" in said, "ok" in said) == (deletes, deletes)
