@@ -113,8 +113,7 @@ def make_promise(
         return replace(promise, objection=_NO_DEPLOYMENT)
     if not (replica_set.spec.template.spec.has_gate or assumes_gate):
         is_system = is_system_component(pod.namespace, replica_set.spec.template.spec.priority_class_name)
-        _, operator = deployment.owner
-        why = _STAYS_OUT if is_system or operator else _NO_GATE
+        why = _STAYS_OUT if is_system or deployment.metadata.owner_references else _NO_GATE
         return replace(_COMMON, objection=why, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):

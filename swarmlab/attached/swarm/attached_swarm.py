@@ -28,7 +28,9 @@ from swarmlab.edges.loop_driver import new_seed
 from swarmlab.framework.component import Event, effect_handler
 from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
 from swarmlab.framework.store import Snapshot
+from swarmlab.plugin.move_rules import split_list
 from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
+from swarmlab.scheduling.rebalancer.state import load_state
 from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 
 #: Seconds between two readings of a kind, if no event comes. Tasks have no events in Docker's API.
@@ -184,7 +186,8 @@ class AttachedSwarm(AttachedCluster):
         return await self._connection.read((api.Node, api.Service) if self.core.is_moving else (api.Node,))
 
     async def _read_registries(self) -> None:
-        movable = list_movable_images(self.core.view.services())
+        allowed = split_list(load_state(self.core.view).settings.allow)
+        movable = list_movable_images(self.core.view.services(), allowed)
         skipped = self._mirror.images - movable - self._images.facts.keys()
         await self._images.read_registries(movable, self.core.view.nodes())
         self._apply_images()

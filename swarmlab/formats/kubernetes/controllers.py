@@ -133,6 +133,17 @@ class PodController(KubernetesValue, frozen=True, kw_only=True):
         return strategy.type != "Recreate" and strategy.rolling_update.get("maxSurge") not in (0, "0%")
 
     @property
+    def stops_all_pods(self) -> bool:
+        """Whether a rollout of a Deployment may stop all old pods before a new one is ready."""
+        strategy, replicas = self.spec.strategy, self.spec.replicas
+        limit = str(strategy.rolling_update.get("maxUnavailable", "25%"))
+        number = limit.removesuffix("%")
+        if strategy.type == "Recreate" or not number.isdecimal():
+            return True
+        unavailable = int(number) * replicas // 100 if limit.endswith("%") else int(number)
+        return max(unavailable, 0 if self.surges else 1) >= replicas
+
+    @property
     def pod_count(self) -> int:
         """The number of pods that run at the same time; for a DaemonSet, on each of its nodes."""
         spec = self.spec

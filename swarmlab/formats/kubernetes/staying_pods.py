@@ -2,7 +2,6 @@
 
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.pod_mounts import SAFE_TO_EVICT
-from swarmlab.formats.kubernetes.store_labels import SYSTEM_NAMESPACE
 from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, MoveRules, split_list
 
@@ -88,6 +87,8 @@ def find_veto(pod: Pod) -> str:
     return ""
 
 
-def is_system_component(namespace: str, priority_class: str) -> bool:
+def is_system_component(namespace: str, priority_class: str = "") -> bool:
     """Return whether the cluster itself may depend on such pods, so that no advice gives them the gate."""
-    return namespace == SYSTEM_NAMESPACE or priority_class.startswith("system-")  # Kubernetes reserves this prefix.
+    if namespace == "swarmlab" or namespace.endswith("-system") or namespace.startswith("openshift-"):
+        return True
+    return priority_class.startswith("system-")  # Kubernetes reserves this prefix.

@@ -25,10 +25,6 @@ def is_kubernetes(cluster: api.Cluster | None) -> bool:
     return cluster is not None and KUBERNETES in cluster.spec.annotations.labels
 
 
-#: The namespace of the components of Kubernetes itself.
-SYSTEM_NAMESPACE = "kube-system"
-
-
 def is_node_bound(service: api.Service | None) -> bool:
     """Return whether the tasks of the service leave a node empty, as autoscalers count. Those of a global one do."""
     return service is not None and (service.spec.global_ is not None or NODE_BOUND in service.spec.annotations.labels)

@@ -13,7 +13,7 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.formats.kubernetes.staying_pods import GATE
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
-from swarmlab.formats.kubernetes.watchdog import WATCHDOG
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, WATCHDOG
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands
 from swarmlab.laboratory.ab.gate_commands import UNDO, write_opt_in, write_opt_out
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
@@ -27,7 +27,7 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
 )
 from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Arm, Run
-from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
+from swarmlab.laboratory.traces.pod_lifecycle import WHY_NO_GATE, read_lifecycle
 from swarmlab.laboratory.traces.trace import Trace, is_global, join_names
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
@@ -46,8 +46,9 @@ _PROMETHEUS = (
 )
 _POD_QUERIES = f"Set {_SAMPLES}.service_cpu and {_SAMPLES}.service_memory to queries for one pod of each workload."
 _OPT_IN = (
-    "Only pods that opt in are placed or moved. First install the watchdog, or new pods stay pending whenever attach "
-    "is down: 'swarmlab demo examples && kubectl apply -f examples/kubernetes/swarmlab.yml && kubectl rollout status "
+    "Only pods that opt in are placed or moved. First install the watchdog if it is missing, or new pods stay "
+    "pending whenever attach is down: "
+    "'swarmlab demo examples && kubectl apply -f examples/kubernetes/swarmlab.yml && kubectl rollout status "
     f"-n swarmlab deployment/{WATCHDOG}'. Once that succeeds, add 'schedulingGates: [{{name: {GATE}}}]' to their "
     "templates, which starts a rollout. Skip system components, and workloads that an operator owns. To undo it, see "
     "'Uninstall' in 'swarmlab help kubernetes'."
@@ -57,7 +58,8 @@ _WAITS_FOR_DATA = (
     "under Docker."
 )
 _ROLLOUTS = (
-    "Paste the block while attach runs. If the watchdog is missing, it installs that, with cluster-wide RBAC rules; "
+    "Remove admission webhooks and operators from the list, and save the commands. Paste the block into a second "
+    "terminal while attach runs. If the watchdog is missing, it installs that, with cluster-wide RBAC rules; "
     "the watchdog opens gates while attach is down. Then it adds the scheduling gate to these Deployments, and so "
     "replaces their pods once. Keep their order: a single replica stays where its rollout puts it. After a failed "
     "rollout, moves stay paused until you repeat the block. To undo it, stop attach, and type "
@@ -65,7 +67,8 @@ _ROLLOUTS = (
 )
 _NO_DEPLOYMENTS = (
     "The export lacks Deployments, so the prediction assumes that all have yet to opt in, and can do so safely. For "
-    "their rollout commands, use 'kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json'."
+    "their rollout commands, use 'kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json'. Add a gate only "
+    f"{AFTER_WATCHDOG}."
 )
 _DOCKER_KEEPS = (
     "There, a service cannot move for an hour after an update, nor if its image declares a volume or cannot be read. "
@@ -281,7 +284,7 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
             "gain over kube-scheduler."
         )
     if origin.staying_out:
-        needs.append(f"Do not opt in {join_names(origin.staying_out)}: a rollout may lose data or cause downtime.")
+        needs.append(f"Do not opt in {join_names(origin.staying_out)}: {WHY_NO_GATE}.")
     rollouts = _NO_DEPLOYMENTS if origin.lacks_deployments else _ROLLOUTS
     return commands, [*needs, rollouts if origin.opt_ins else _OPT_IN]
 

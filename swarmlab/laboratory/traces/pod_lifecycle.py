@@ -12,6 +12,8 @@ from swarmlab.laboratory.traces.trace import TaskKind
 _LABEL = "swarmlab.kube.lifecycle"
 #: Source: the admission plugin DefaultTolerationSeconds.
 DEFAULT_TOLERATION_SECONDS = 300
+#: The causes of `PodLifecycle.stays_out`.
+WHY_NO_GATE = "a rollout may lose data or cause downtime, is paused, or is up to the system or an operator"
 
 
 class PodLifecycle(KubernetesValue, frozen=True, kw_only=True):

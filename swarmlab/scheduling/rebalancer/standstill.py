@@ -9,7 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals
+from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA, SHARED_FLAG
 from swarmlab.plugin.nodes import OVERLOADED
@@ -30,6 +30,8 @@ MOST_NOTES = MOST_REASONS = 3
 MOST_TRIES = 50
 #: Most waiting services that are examined.
 MOST_WAITING = 20
+#: Codes of the reasons that do not end by themselves.
+_LASTING = ("policy", "volume")
 _ONE_REPLICA = api.NotePart(
     "the label swarmlab.rebalance.allow=one-replica", settings=("rebalancer.allow=one-replica",)
 )
@@ -247,10 +249,15 @@ class StandstillNotes:
         if reason := checks.check_departure(move):
             is_on_request = str(reason) == checks.rules.promise_of(move.service).only_on_request
             if is_on_request:
+                # Its remedy helps only if no other obstacle is left.
+                scope = PlanScope(allow=tuple(checks.rules.allowed), shared=tuple(checks.rules.shared))
+                requested = MoveChecks(scope.widen(self._context._replace(trigger=Trigger("manual"))))
+                if (other := requested.check_departure(move)) and other.code in _LASTING:
+                    return self._find_reason(move, wanted, requested)
                 if full := next((each for each in refusals if each.kind == "room" and each.mask[wanted].all()), None):
                     return (self._describe(full),)
                 self._on_request.add(to_note_parts(reason))
-            if is_on_request or reason.code in ("policy", "volume"):
+            if is_on_request or reason.code in _LASTING:
                 self._liftable.add(to_note_parts(reason))
             if reason.code == "volume" and reason != UNREADABLE_IMAGE:
                 self._with_data.add(to_note_parts(reason))

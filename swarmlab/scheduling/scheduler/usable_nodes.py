@@ -6,7 +6,8 @@ from itertools import compress
 import numpy as np
 
 from swarmlab import api
-from swarmlab.formats.kubernetes.store_labels import SYSTEM_NAMESPACE, is_node_bound
+from swarmlab.formats.kubernetes.staying_pods import is_system_component
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.plugin import Flags, Group
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service, to_group
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
@@ -18,12 +19,12 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 def find_unusable_nodes(view: SchedulerView) -> frozenset[api.NodeId]:
     """Return the nodes that the built-in filters refuse for every workload; none if no service may use any node.
 
-    Global services and the pods of kube-system are no workload. Plugins have no part, so all arms get the same nodes.
+    Global services and system components are no workload. Plugins have no part, so all arms get the same nodes.
     """
     snapshot, table = view.snapshot, view.table
 
     def refuse_services() -> Flags:
-        services = (service for service in snapshot.services() if not is_node_bound(service))
+        services = filter(_is_workload, snapshot.services())
         return _find_refused((group_of_service(each, 1) for each in services), table, np.ones(len(table), np.bool_))
 
     inputs = snapshot.table(api.Service), snapshot.table(api.Node)
@@ -41,12 +42,16 @@ def to_usable_flags(ids: Sequence[api.NodeId], unusable: Collection[api.NodeId])
     return np.array([node not in unusable for node in ids], np.bool_)
 
 
+def _is_workload(service: api.Service) -> bool:
+    return not is_node_bound(service) and service.spec.replicated != api.ReplicatedService(0)
+
+
 def _find_refused(groups: Iterable[Group], table: BranchNodeTable, refused: Flags) -> Flags:
     """Return those of the `refused` nodes that none of the groups may use either."""
     for group in groups:
         allowed = suitable_nodes(group, table)
         if pod := filter_of(group, table.base):
-            if pod.rules.namespace == SYSTEM_NAMESPACE:
+            if is_system_component(pod.rules.namespace):
                 continue
             allowed = allowed & unmasked([each.mask for each in pod.refusals(table) if each.kind == "node"], len(table))
         refused = refused & ~allowed

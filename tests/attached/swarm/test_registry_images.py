@@ -287,12 +287,17 @@ HOST_PORT = {"EndpointSpec": {"Ports": [{"PublishedPort": 80, "PublishMode": "ho
         ({"Labels": {"swarm.cronjob.enable": "true"}}, False),
         ({"Labels": {"swarm.cronjob.enable": "true", "swarmlab.rebalance.allow": "jobs"}}, True),
         (HOST_PORT, False),
+        (HOST_PORT | {"Labels": {"swarmlab.rebalance.allow": "unknown-image"}}, True),
         (HOST_PORT | {"Labels": {"swarmlab.rebalance.allow": "node-address"}}, True),
     ],
 )
 def test_which_images_need_a_lookup(fields, is_movable):
     spec = {"Name": "a", "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
-    assert bool(list_movable_images([service_from_json({"ID": "a", "Spec": spec | fields})])) == is_movable
+    services = [service_from_json({"ID": "a", "Spec": spec | fields})]
+    assert (bool(list_movable_images(services)), list_movable_images(services, ["unknown-image"])) == (
+        is_movable,
+        {"a"},
+    )
 
 
 async def test_an_image_is_looked_up_once_its_service_can_move(registries, tmp_path, monkeypatch):

@@ -20,6 +20,7 @@ ROLLBACK = {"UpdateConfig": {"Parallelism": 1, "Order": "start-first", "FailureA
 NEVER = {"Labels": {"swarmlab.rebalance": "never"}}
 ONCE = {"RestartPolicy": {"Condition": "none"}}
 NOT_ON_C = {"Placement": {"Constraints": ["node.hostname != c"]}}
+VOLUME = {"ContainerSpec": {"Image": "db", "Mounts": [{"Type": "volume", "Source": "db", "Target": "/db"}]}}
 LARGE = {"Resources": {"Reservations": {"MemoryBytes": 2**31}}}
 
 
@@ -56,7 +57,7 @@ def export(*services, gib_of_c=32):
 def test_finished_tasks_run_neither_in_an_export_nor_in_a_live_swarm():
     job = {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
     lists = export(
-        service("web", "ab"),
+        service("web", "aba", desired="ready")[:-1],
         service("crashed", "a", state="failed"),
         service("unlisted", "a")[:1],
         service("busy", "b", ONCE),
@@ -64,12 +65,16 @@ def test_finished_tasks_run_neither_in_an_export_nor_in_a_live_swarm():
         service("just-done", "a", ONCE, "complete"),
         service("exhausted", "a", (), "failed", "shutdown"),
         service("pruned", "a", ONCE)[:1],
+        service("nightly", "a", {"RestartPolicy": {"Condition": "any", "Delay": 900 * 10**9}}, "ready", "ready"),
         service("job", "", Mode=job),
         service("setup", "abc", ONCE, "complete", "shutdown", Mode={"Global": {}}),
     )
     for trace in open_trace("swarm.json"), trace_from_api(*lists):
         assert [trace.kinds[kind].name for kind in trace.kind] == ["busy", "crashed", "unlisted", "web", "web"]
         assert "left out: exhausted, job, " in trace.about["notes"][0]
+        assert [note.partition("shows ")[2] for note in trace.about["notes"][1:]] == [
+            "only 2 of the 3 tasks of web as running"
+        ]
     assert simulate(Run(workload="swarm.json", strategy="spread")).series["tasks"][-1] == 5
     assert len(trace_from_api(*export(service("unknown", "a", ONCE)[:1]))) == 1
 
@@ -99,6 +104,7 @@ def test_unusable_nodes_follow_the_workload():
     harness = SchedulerHarness(a_node("a"), a_node("b"))
     assert not find_unusable_nodes(harness.seen())
     harness.create(a_service("web", constraints=["node.id == a"]))
+    harness.create(a_service("off", 0))
     assert find_unusable_nodes(harness.seen()) == {"b"}
     harness.create(a_task("standalone"))
     assert not find_unusable_nodes(harness.seen())
@@ -126,6 +132,7 @@ def advise(*services, **sizes):
         ([service("zapi", "ab", **NEVER), *singles("aaabbb")], [DOWNTIME]),
         ([service("zapi", "abc", **ROLLBACK), *singles("aaabbb")], [DOWNTIME]),
         ([service("zapi", "aaaaabbbb", NOT_ON_C, **ROLLBACK), MAIL], []),
+        ([service("zapi", "aaaaabbbb", VOLUME, **ROLLBACK), *singles("aabb")], ["zapi", DOWNTIME]),
         (singles("aabb", **ROLLBACK), [LABEL]),
     ],
 )
@@ -152,14 +159,30 @@ def test_no_remedy_is_suggested_for_tasks_that_do_not_fit():
         ("owner.metadata.name", "other", False),
         ("owner.metadata.labels", {"swarmlab.rebalance": "never"}, False),
         ("owner.metadata.ownerReferences", [{"kind": "App", "name": "it", "controller": True}], False),
-        ("owner.metadata.ownerReferences", [{"kind": "App", "name": "it"}], True),
+        ("owner.metadata.ownerReferences", [{"kind": "App", "name": "it"}], False),
+        ("owner.spec.strategy", {"rollingUpdate": {"maxUnavailable": 1}}, False),
+        ("owner.spec.strategy", {"rollingUpdate": {"maxUnavailable": "100%"}}, False),
+        ("owner.spec.strategy", {"rollingUpdate": {"maxUnavailable": "99%"}}, True),
+        ("owner.spec.strategy", {"rollingUpdate": {"maxSurge": 0}}, False),
+        ("owner.spec.strategy", {"type": "Recreate"}, False),
+        ("owner.spec.strategy", {"rollingUpdate": {"maxUnavailable": "all"}}, False),
     ],
 )
 def test_which_deployments_get_the_gate(path, value, opts_in):
     objects = parent = {"pod": to_pod("web-1", "a"), "owner": deployment("web")}
+    objects["pod"]["metadata"]["annotations"] = {"swarmlab.rebalance.order": "start-first"}
     *keys, last = path.split(".")
     for key in keys:
         parent = parent[key]
     parent[last] = value
     write_inventory("app.json", to_node("a"), *objects.values())
     assert ("default/web" in list_opt_ins(open_trace("app.json"))) == opts_in
+
+
+def test_system_namespaces_and_bare_replica_sets_get_no_gate():
+    pods = [to_pod("web-1", "a") for _ in range(5)]
+    for pod, namespace in zip(pods, ("bare", "calico-system", "openshift-dns", "swarmlab", "shop"), strict=True):
+        pod["metadata"]["namespace"] = namespace
+    pods[0]["metadata"]["labels"] = {}
+    write_inventory("app.json", to_node("a"), *pods)
+    assert list(list_opt_ins(open_trace("app.json"))) == ["shop/web"]

@@ -11,14 +11,14 @@ from swarmlab.formats.kubernetes.objects import Expression
 from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, PodSelector, PodTerm, pod_rules, to_label
 from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
-from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
+from swarmlab.laboratory.traces.pod_lifecycle import WHY_NO_GATE, read_lifecycle
 from swarmlab.laboratory.traces.trace import TaskKind, Trace
 from swarmlab.plugin import STRATEGY_LABEL, MoveRules
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A topology key whose one domain has all nodes that can run a pod.
 _WHOLE_CLUSTER = "kubernetes.io/os"
-_STAYS_OUT = "it has no scheduling gate, and the rollout to add one may lose data or cause downtime"
+_STAYS_OUT = f"it has no scheduling gate, and should get none: {WHY_NO_GATE}"
 
 
 def with_pod_rules(trace: Trace, *, needs_opt_in: bool) -> Trace:

@@ -32,6 +32,7 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace, join_names
 from swarmlab.scheduling.facts.task_states import has_stopped
+from swarmlab.scheduling.rebalancer.guards.rules import JOB_RESTART_DELAY, list_movable_images
 
 if TYPE_CHECKING:
     from swarmlab.edges.docker.image_reader import RegistryLookups
@@ -57,7 +58,6 @@ def read_swarm(address: str) -> Trace:
 async def _read_trace(address: str) -> Trace:
     from swarmlab.edges.docker import Engine, EngineApiError, EngineUnavailableError
     from swarmlab.edges.docker.image_reader import ImageReader
-    from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 
     engine = Engine(address or None)
     try:
@@ -81,7 +81,7 @@ async def _read_trace(address: str) -> Trace:
     for container in containers:
         _mount_declared_volumes(container, facts.get(container["Image"], api.ImageFacts()))
     trace = trace_from_api(nodes, services, tasks)
-    if unread := sorted(movable - facts.keys()):
+    if unread := sorted((names & movable) - facts.keys()):
         notes = [
             f"the image {name} is assumed to declare no volume: {why}" for name, why in sorted(images.errors.items())
         ]
@@ -165,10 +165,12 @@ def trace_from_api(nodes: Sequence[Any], services: Sequence[Any], tasks: Sequenc
 
 
 def _should_run(task: api.Task) -> bool:
-    """Return whether a task is meant to run. A failed one waits for its restart as READY."""
+    """Return whether a task is meant to run. A failed one waits for its restart as READY, as does a periodic job."""
     if has_stopped(task) and not _always_restarts(task.spec):
         return False
-    return task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
+    if task.desired_state == api.TaskState.READY:
+        return (api.restart_policy(task.spec).delay or 0) < JOB_RESTART_DELAY
+    return task.desired_state == api.TaskState.RUNNING
 
 
 def _always_restarts(spec: api.TaskSpec) -> bool:
@@ -213,6 +215,9 @@ def _build_trace(
     counts = _count_tasks(services, nodes, tasks)
     if idle := [kind.name for kind, count in zip(kinds, counts, strict=True) if not count]:
         report.note(f"jobs and services without running tasks are left out: {join_names(idle)}")
+    for service, count in zip(services, counts, strict=True):
+        if 0 < count < (wanted := _number_of_tasks(service, nodes)):
+            report.note(f"{source} shows only {count} of the {wanted} tasks of {api.name_of(service)} as running")
     kind = np.repeat(np.arange(len(kinds), dtype=np.int32), counts)
     start = np.zeros(len(kind), dtype=np.int64)
     about = {"format": "swarm", "services": len(services), **report.about()}

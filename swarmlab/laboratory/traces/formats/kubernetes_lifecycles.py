@@ -64,8 +64,8 @@ class LifecycleReader:
         # Beside Deployments, a ReplicaSet without one belongs to another controller.
         can_roll_out = not self._controllers.has_deployments
         if owner:
-            has_operator = any(each.controller for each in owner.metadata.owner_references)
-            can_roll_out = not (owner.spec.paused or has_operator)
+            # Some operators, such as OLM, do not mark their reference as that of a controller.
+            can_roll_out = not (owner.spec.paused or owner.metadata.owner_references or owner.stops_all_pods)
         priority_class = owner.spec.template.spec.priority_class_name if owner else ""
         opt_in = _find_opt_in(pod, kind, priority_class) if is_outside and can_roll_out and not protection else ""
         return PodLifecycle(

@@ -497,20 +497,26 @@ def find_image(task: api.Task) -> api.ImageFacts | None:
     return task.status.container.image if task.status.container is not None else None
 
 
-def list_movable_images(services: Iterable[api.Service]) -> set[str]:
-    """Return the images of the services that some flag or setting could let move. Others need no lookup."""
-    rules, images = MoveRules(), set()
+def list_movable_images(services: Iterable[api.Service], allowed: Collection[str] = ()) -> set[str]:
+    """Return the images of the services that might move, and so need a lookup. `allowed` is the setting `allow`."""
+    images = set()
     for service in services:
         view = to_service_view(service)
-        if not view.replicas or rules.check_service(view, Trigger("manual")) not in (None, ONLY_REPLICA):
-            continue
-        if _find_job_sign(service) and not rules.allows(view, JOBS):
-            continue
-        if _find_node_address(service, api.Task()) and not rules.allows(view, NODE_ADDRESS):
-            continue
-        if container := service.spec.task.container:
+        # After a change of its labels, such a service would not wait for the lookup.
+        moves_unread = UNKNOWN_IMAGE in allowed or MoveRules().allows(view, UNKNOWN_IMAGE)
+        if (container := service.spec.task.container) and (moves_unread or _can_move(service, view)):
             images.add(container.image)
     return images
+
+
+def _can_move(service: api.Service, view: ServiceView) -> bool:
+    """Return whether the spec lets tasks move under some flags."""
+    rules = MoveRules()
+    if not view.replicas or rules.check_service(view, Trigger("manual")) not in (None, ONLY_REPLICA):
+        return False
+    if _find_job_sign(service) and not rules.allows(view, JOBS):
+        return False
+    return not _find_node_address(service, api.Task()) or rules.allows(view, NODE_ADDRESS)
 
 
 def has_health_check(task: api.Task) -> bool:
