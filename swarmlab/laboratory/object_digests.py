@@ -1,21 +1,29 @@
 """Hashes the classes, functions and instances that `compare` takes, so that it resumes only runs of equal ones."""
 
+import dis
 import hashlib
 import inspect
+import io
+import logging
+import os
+import secrets
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping, MappingView
 from functools import cached_property
-from types import CodeType
+from types import CodeType, GetSetDescriptorType, MappingProxyType
 
 import numpy as np
 
 from swarmlab.laboratory.ab.chance import list_code_names
-from swarmlab.plugin.hosting.frozen_code import is_library
+from swarmlab.laboratory.experiment.run_keys import has_changed_since_import
+from swarmlab.plugin.hosting.frozen_code import is_library, list_imported_modules, read_module_code
 from swarmlab.plugin.hosting.loading import SHIPPED
 
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 #: Members that Python adds to a class or module, some of them at its first use.
-_ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__annotations__", "__firstlineno__"})
+_ADDED = frozenset(
+    {"__builtins__", "__loader__", "__spec__", "__slotnames__", "__annotations__", "__firstlineno__", "_abc_impl"}
+)
 
 
 def hash_object(given: object) -> str:
@@ -41,7 +49,7 @@ def hash_object(given: object) -> str:
 
 def _list_parts(one: object) -> Iterable[object]:
     if isinstance(one, CodeType):
-        return one.co_code, one.co_consts, one.co_names, one.co_varnames
+        return one.co_code, one.co_consts, one.co_names, one.co_varnames, list(_read_imports(one))
     if inspect.isfunction(one):
         closure = inspect.getclosurevars(one).nonlocals
         if _is_installed(str(one.__globals__.get("__name__"))):  # It may wrap a function of the user.
@@ -54,7 +62,29 @@ def _list_parts(one: object) -> Iterable[object]:
         return (one.__module__, one.__name__) if _is_installed(one.__module__) else (one.__bases__, _list_members(one))
     if isinstance(one, property | cached_property):
         return [one.fget if isinstance(one, property) else one.func]
-    return [one.__wrapped__] if callable(one) and hasattr(one, "__wrapped__") else _list_values(one)
+    if callable(one) and hasattr(one, "__wrapped__"):
+        return type(one), one.__wrapped__, getattr(one, "__dict__", None), getattr(one, "__self__", None)
+    return _list_values(one)
+
+
+def list_edited_modules(sources: Mapping[str, bytes]) -> list[object]:
+    """Return the imported modules that may be older than these sources. Python does not import a module again."""
+    files = {name: os.path.abspath(file) for name, file in list_imported_modules().items()}  # noqa: PTH100
+    return [sys.modules[name] for name, file in files.items() if file in sources and has_changed_since_import(file)]
+
+
+def _read_imports(code: CodeType) -> Iterator[object]:
+    """Yield the user's code that the import statements in a function reach."""
+    module = ""
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "IMPORT_NAME":
+            module = name = instruction.argval
+        elif instruction.opname == "IMPORT_FROM":
+            name = f"{module}.{instruction.argval}"
+        else:
+            continue
+        if module and (sources := read_module_code(name)):
+            yield list(sources.values()), list_edited_modules(sources)
 
 
 def _list_values(one: object) -> Iterable[object]:
@@ -64,14 +94,19 @@ def _list_values(one: object) -> Iterable[object]:
         return sorted(one, key=repr)
     if type(one) is list or type(one) is tuple:
         return one
-    if type(one) is dict:
+    if type(one) is dict or isinstance(one, MappingProxyType):
         return one.items()
+    if isinstance(one, MappingView) and isinstance(one, Iterable):
+        return one
     if isinstance(one, np.ndarray) and not one.dtype.hasobject:
         return str(one.dtype), one.shape, hashlib.sha256(one.tobytes()).digest()
     try:
         return one.__reduce_ex__(4)  # What `copy` would take of it.
-    except Exception:  # It is a file, a lock or a connection, each with its own error. No key covers these.
-        return ()
+    except Exception:  # Each type has its own error.
+        if isinstance(one, io.IOBase | GetSetDescriptorType) or type(one).__module__ == "_thread":
+            return ()  # A lock or descriptor has no value, and no key covers the content of a file.
+        logging.getLogger(__name__).warning("Runs that use a %s cannot be resumed", type(one).__name__)
+        return [secrets.token_hex()]
 
 
 def _list_members(one: object) -> list[object]:

@@ -36,7 +36,7 @@ from swarmlab.laboratory.experiment.runs import (
     advise_on_estimates,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.object_digests import hash_object
+from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
 from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
 from swarmlab.laboratory.reports.report_text import describe_conditions, reader_notes, winner_lines
@@ -189,12 +189,13 @@ def compare(
 def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: ReuseSettings) -> ComparisonResult:
     folder = _open_folder(reuse.directory, experiment, plan) if reuse.directory else None
     objects = own.hash_objects() if folder else []
+    edited = list(map(hash_object, list_edited_modules(experiment.snapshot.sources))) if folder else []
 
     def create_job(arm: str, run: Run) -> RunJob:
+        job = experiment.create_job(arm, run)
         used = {*list_specs(run), *run.measures}
-        return replace(
-            experiment.create_job(arm, run), objects=tuple(digest for name, digest in objects if name in used)
-        )
+        digests = [digest for name, digest in objects if name in used]
+        return replace(job, objects=(*digests, *(edited if job.sources else ())))
 
     trial = Trial(plan, create_job, own_chance=own.chance, on_result=partial(folder.add, 0) if folder else None)
     with closing(ReusingBackend(lambda: SerialBackend(partial(_run_job, own.catalog)), RunResult, reuse)) as backend:

@@ -22,7 +22,7 @@ from swarmlab.framework.process.owned_process import OwnedProcess, Program, Star
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.frozen_code import list_own_files
+from swarmlab.plugin.hosting.frozen_code import has_late_import, is_library, list_own_files
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
@@ -106,7 +106,11 @@ class _SharedLibraries:
     """
 
     def __init__(self, specs: Sequence[str]) -> None:
-        self._own_files = set(map(os.path.realpath, list_own_files(specs)))
+        files = list_own_files(specs)
+        self._own_files = set(map(os.path.realpath, files))
+        self._has_late_imports = any(map(has_late_import, files))
+        #: The modules so far that are neither installed nor own files, such as those on PYTHONPATH.
+        self._helpers = set[str]()
         self._server = fork_server(confined=False)
         self._missing: LibraryImports | None = None
         self._servers_left = _MOST_SERVERS
@@ -127,12 +131,15 @@ class _SharedLibraries:
         if not self._servers_left:
             return
         libraries = process.list_libraries()
-        modules = {name: file for name, file in libraries.modules.items() if self._is_library(file)}
+        modules = {name: file for name, file in libraries.modules.items() if not self._is_own(file)}
+        self._helpers.update(name for name, file in modules.items() if not is_library(os.fsdecode(file)))
+        if self._has_late_imports and len(self._helpers) > 1:  # The arm may configure one before another reads it.
+            modules = {name: file for name, file in modules.items() if name not in self._helpers}
         if modules:
             self._missing = replace(libraries, modules=modules)
 
-    def _is_library(self, file: bytes) -> bool:
-        return os.path.realpath(os.fsdecode(file)) not in self._own_files
+    def _is_own(self, file: bytes) -> bool:
+        return os.path.realpath(os.fsdecode(file)) in self._own_files
 
 
 #: {(strategies and plugins, their commit): their libraries}; None outside an experiment, when they may change.

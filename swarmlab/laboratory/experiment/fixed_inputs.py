@@ -7,11 +7,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
+from msgspec.structs import asdict
+
 from swarmlab import api
 from swarmlab.formats.notation.file_reads import watch_reads
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import SWARM, is_scenario, open_cluster, open_trace, path_of, split_workload
+from swarmlab.laboratory.traces.trace import Trace
 
 #: The options of built-in plugins and queues that name an input file.
 _FILE_OPTIONS = ("slurm.associations", "slurm.qos", "slurm.sshare", "usage_file.path")
@@ -77,9 +81,7 @@ def read_inputs(sources: InputSources) -> FixedInputs:
                 files.add(sources.workload)
             elif not all(map(_is_generator, _list_sources(sources.workload))):
                 trace = open_trace(sources.workload)
-                content += trace.kinds, trace.machines, trace.events, trace.start
-                columns = trace.at, trace.kind, trace.lifetime, trace.node
-                content += [hashlib.sha256(column.tobytes()).digest() for column in columns]
+                content += _list_content(trace)
                 remarks.append(trace.about)
     except api.SwarmlabError:
         return FixedInputs(sources, dict(files))  # Its first run reports that, with the exit code of a failed run.
@@ -111,6 +113,15 @@ def _compare(wanted: FixedInputs, read: Mapping[str, str]) -> None:
             f"{os.path.relpath(changed[0])} has changed during the experiment, wanted: the same input for all runs; "
             "start it again"
         )
+
+
+def _list_content(trace: Trace) -> Iterator[object]:
+    """Yield all fields but the remarks. The text of an array would omit its middle."""
+    values = [value for name, value in asdict(trace).items() if name not in ("about", "usage")]
+    if usage := trace.usage:
+        values += usage.at, usage.curve, usage.amounts, usage.end
+    for value in values:
+        yield hashlib.sha256(value.tobytes()).digest() if isinstance(value, np.ndarray) else value
 
 
 def _list_sources(text: str) -> list[str]:

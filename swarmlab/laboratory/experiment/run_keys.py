@@ -4,8 +4,9 @@ import hashlib
 import os
 import platform
 import sys
+import time
 from functools import cache
-from importlib.util import find_spec
+from importlib import import_module
 from pathlib import Path
 
 import swarmlab
@@ -43,10 +44,15 @@ def is_self_contained(job: RunJob) -> bool:
 
 def is_installation_unchanged() -> bool:
     """Return whether swarmlab's files are still those that this process has imported, so that keys are true."""
+    return not any(map(has_changed_since_import, _list_source_files()))
+
+
+def has_changed_since_import(file: str) -> bool:
+    """Return whether a file was written since swarmlab was imported. A time in the future is from another clock."""
     try:
-        return all(os.stat(file).st_ctime_ns < swarmlab._IMPORTED_NS for file in _list_source_files())  # noqa: PTH116
+        return swarmlab._IMPORTED_NS <= os.stat(file).st_ctime_ns <= time.time_ns()  # noqa: PTH116
     except FileNotFoundError:
-        return False
+        return True
 
 
 @cache
@@ -61,9 +67,7 @@ def _hash_installation() -> bytes:
 def _list_source_files() -> list[str]:
     files = []
     for package in ("swarmlab", *SHIPPED):
-        spec = find_spec(package)
-        assert spec is not None, "they are one distribution"
-        for root in spec.submodule_search_locations or ():
+        for root in import_module(package).__path__:
             for folder, folders, names in os.walk(root):  # `pathlib` takes three times as long.
                 folders[:] = sorted(set(folders) - {"__pycache__"})
                 files += [f"{folder}/{name}" for name in sorted(names) if name.endswith(".py")]

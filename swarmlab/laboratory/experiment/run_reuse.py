@@ -48,14 +48,16 @@ class ReusingBackend(Backend[R]):
         self._kind, self._settings, self._executor, self._is_cacheable = kind, settings, executor, is_cacheable
         self._cache = open_cache(settings.say) if settings.uses_cache else None
         self._own = RunStore(settings.directory / OWN_STORE, settings.say) if settings.directory else None
-        #: Whether `_own` has the runs of an earlier experiment, whose code may have read other data.
-        self._has_outdated_runs = not settings.resumes
+        # The code of an earlier experiment may have read other data.
+        if self._own and not settings.resumes and (backup := self._own.set_aside()):
+            settings.say(f"Starting over without --resume. The earlier runs have moved from {OWN_STORE} to {backup}")
         self._backend = create_backend()
         #: Numbers of runs so far.
-        self.reused = self._executed = 0
+        self.reused = self._requested = 0
 
     def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
         missing = []
+        self._requested += len(jobs)
         self._check_installation()
         for job in jobs:
             if (stored := self._load(job)) is None:
@@ -65,7 +67,6 @@ class ReusingBackend(Backend[R]):
                 yield job, stored
         self._backend.on_progress = self.on_progress
         for job, result in self._backend.results(missing):
-            self._executed += 1
             if not isinstance(result, FailedRun):
                 self._save(job, result)
             yield job, result
@@ -75,7 +76,7 @@ class ReusingBackend(Backend[R]):
         if self._cache is not None:
             self._cache.trim()
         if self.reused or self._settings.resumes:
-            self._settings.say(f"Reused {self.reused} of {count_of(self.reused + self._executed, 'run')}.")
+            self._settings.say(f"Reused {self.reused} of {count_of(self._requested, 'run')}.")
 
     def _check_installation(self) -> None:
         if (self._cache or self._own) and not is_installation_unchanged():
@@ -105,9 +106,5 @@ class ReusingBackend(Backend[R]):
                 self._cache.save(key, result)
 
     def _save_own(self, key: str, result: R) -> None:
-        if self._own is None:
-            return
-        if self._has_outdated_runs:
-            self._own.clear()
-            self._has_outdated_runs = False
-        self._own.save(key, result)
+        if self._own is not None:
+            self._own.save(key, result)

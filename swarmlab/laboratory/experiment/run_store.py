@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import shutil
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
@@ -22,7 +23,7 @@ _SUFFIX = ".run"
 
 
 class RunStore:
-    """No failure of its files is an error, since a run can be repeated.
+    """A failure to load or save is no error, since a run can be repeated.
 
     Args:
         directory: It is created with the first run.
@@ -81,9 +82,17 @@ class RunStore:
             self._shrink_to(self._limit)
         self._written = 0
 
-    def clear(self) -> None:
-        """Remove all runs."""
-        self._shrink_to(0)
+    def set_aside(self) -> Path | None:
+        """Rename the directory, replacing one that was set aside earlier. Return its new path, if it has existed."""
+        if not self._directory.is_dir():
+            return None
+        backup = self._directory.with_name(f"{self._directory.name}.old")
+        try:
+            if backup.exists():
+                shutil.rmtree(backup)
+            return self._directory.rename(backup)
+        except OSError as error:  # A later experiment would take its runs for those of this one.
+            raise api.StateError(f"{self._directory} cannot be renamed to {backup}: {error.strerror}") from error
 
     def _shrink_to(self, limit: int) -> None:
         files = []

@@ -8,6 +8,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec
+from itertools import dropwhile
 from pathlib import Path
 from types import CodeType, ModuleType
 
@@ -88,6 +89,22 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
         except (OSError, SyntaxError, ValueError):
             continue  # Its import reports the error, if it is ever imported.
     return sources
+
+
+def read_module_code(name: str) -> dict[str, bytes]:
+    """Return `read_code` for a module that an absolute import names."""
+    return read_code((), map(str, _list_helpers(Path(), f"import {name}".encode())))
+
+
+def has_late_import(file: Path) -> bool:
+    """Return whether other code of a file runs before one of its imports."""
+    try:
+        tree = ast.parse(source := read_source(file))
+    except (OSError, SyntaxError, ValueError):
+        return False  # None of it runs.
+    statements = tree.body[1:] if ast.get_docstring(tree) else tree.body
+    tree.body = list(dropwhile(lambda statement: isinstance(statement, ast.Import | ast.ImportFrom), statements))
+    return any(list_imports(tree)) or bool(_COMPUTED_IMPORT.search(source))
 
 
 def is_library(path: str) -> bool:

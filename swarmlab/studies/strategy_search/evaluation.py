@@ -111,7 +111,7 @@ def evaluate(
         held_out: Use the seeds and the part of the workload that other evaluations never use.
         jobs: Number of processes.
         progress: Called with the completed share of the runs, first when their processes have started.
-        reuse: Where the baseline's runs are stored. They are confined, and so read no data that their key lacks.
+        reuse: Where the baseline's runs are stored. They are confined, and so read no data files.
 
     Raises:
         InvalidSpec: The workload, the cluster or a metric is invalid, or the baseline failed.

@@ -12,6 +12,9 @@ from laboratory.input_kinds import write_inputs
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs, require_inputs
+from swarmlab.laboratory.experiment.output_paths import check_outputs
+from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin.hosting.frozen_code import read_code
 
 CLUSTER, SERVICES = "3x4cpu/8GiB", "services:count=3,replicas=1,cpu=1"
@@ -94,6 +97,7 @@ def test_libraries_are_not_part_of_the_code(monkeypatch):
     ("flags", "file", "line"),
     [
         ("--workload tasks.csv", "tasks.csv", "50,db,1,2,1GiB"),
+        ("--workload day", "day/usage.csv", "at,service,cpus,memory\n0,web,2,1GiB\n60,web,1,1GiB"),
         ("--workload 'day-{seed}.csv'", "day-2.csv", "5,1"),
         ("--workload rejoin.yml --cluster ''", "rejoin.yml", "[half written"),
         ("--workload tasks.csv --cluster nodes.csv", "nodes.csv", "b,8,8GiB"),
@@ -104,6 +108,8 @@ def test_libraries_are_not_part_of_the_code(monkeypatch):
 def test_a_changed_input_stops_the_experiment(flags, file, line, after_each_run):
     Path("nodes.csv").write_text("name,cpus,memory\na,8,8GiB\n")
     Path("more.yaml").write_text("services:\n  db: {image: app}\n")
+    Path("day").mkdir()
+    Path("day/tasks.csv").write_text(Path("tasks.csv").read_text())
     for seed in 1, 2:
         Path(f"day-{seed}.csv").write_text(f"arrival,cpus\n0,{seed}\n")
     before = Path(file).read_text() if Path(file).exists() else ""
@@ -152,4 +158,23 @@ def test_outputs_are_checked_before_the_first_run(command, error):
 
 
 def test_several_reports_may_go_to_one_stream():
-    assert ab(f"--workload {SERVICES} --candidate binpack --csv /dev/null --json /dev/null").code == 0
+    with Path("redirected").open("w") as file:
+        for stream in Path("/dev/null"), Path(f"/dev/fd/{file.fileno()}"):
+            check_outputs([("--csv", stream), ("--json", stream)], list)
+
+
+def test_a_report_beside_manifests_is_no_input():
+    Path("app.json").rename("lib/app.json")
+    sources = InputSources("lib", "", ())
+    with require_inputs(read_inputs(sources)):
+        Path("lib/r.json").write_text(json.dumps({"plan": {"seeds": 1}}, indent=2))
+        open_trace("lib")
+    files = read_inputs(sources).files
+    assert len(files) == 2
+    check_outputs([("--json", Path("lib/r.json"))], lambda: files)
+
+
+def test_a_file_with_the_name_of_a_generator_is_hashed_and_a_directory_is_not():
+    Path("tasks.csv").rename("services")
+    files = read_inputs(InputSources("services", "", ("lib",))).files
+    assert {Path(path).name: bool(digest) for path, digest in files.items()} == {"lib": False, "services": True}

@@ -3,6 +3,7 @@
 import json
 import random
 import shlex
+from pathlib import Path
 
 import pytest
 from command_line import run_command
@@ -13,7 +14,7 @@ from swarmlab.laboratory.ab.planning import plan_experiment
 from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import default_workloads
-from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.platforms.profiles import DOCKER, SWARMLAB
 from swarmlab.laboratory.experiment.resolve import resolve
@@ -189,3 +190,36 @@ def test_a_start_needs_a_placement(workload):
 def test_compare_points_to_the_scheduler_of_kubernetes(baseline):
     result = compare("app.json", "2x4cpu/8GiB", baseline=baseline, candidate="binpack", seeds=1, skip_estimates=True)
     assert ("baseline=None" in str(result.notes)) == bool(baseline)
+
+
+@pytest.mark.parametrize(
+    ("workload", "cluster", "own", "wanted"),
+    [
+        ("log-1.swf", "", "", "log-1.swf?per=job"),
+        ("log-{seed}.swf", "", "", "swf:log-{seed}.swf?per=job"),
+        ("poisson:tasks={seed}", "", "", "poisson:tasks={seed}"),
+        ("log-1.swf", "2x4cpu/8GiB", "", "log-1.swf"),
+        ("log-1.swf", "", "2x4cpu/8GiB", "log-1.swf"),
+    ],
+)
+def test_a_log_without_a_cluster_is_a_pool_for_all_arms(workload, cluster, own, wanted):
+    Path("log-1.swf").write_text("; MaxProcs: 4\n1 0 0 10 1" + " -1" * 13 + "\n")
+    old, new = (LoadedArm(Arm(strategy="spread", queue=queue, cluster=own)) for queue in ("", "easy"))
+    assert resolve(ExperimentInputs(workload=workload, cluster=cluster), [old], [new]).setting.workload == wanted
+
+
+def test_a_site_is_compared_only_with_another_site():
+    for file in "slurm.conf", "more.conf":
+        Path(file).write_text("NodeName=n[1-2] CPUs=4 RealMemory=1000\nPartitionName=all Nodes=ALL\n")
+    inputs = ExperimentInputs(workload="tasks.csv", cluster="slurm.conf")
+    arms = [Arm(strategy="spread", is_site_model=True, cluster=own) for own in ("", "more.conf", "2x4cpu/8GiB")]
+    site, other, plain = map(LoadedArm, arms)
+    resolve(inputs, [site], [other])
+    with pytest.raises(ConflictingSettings, match="2x4cpu/8GiB lacks the partitions"):
+        resolve(inputs, [site], [plain])
+
+
+def test_arms_that_move_nothing_get_tasks_to_place():
+    arm = LoadedArm(Arm(strategy="spread"), switches_machines=True)
+    assert resolve(ExperimentInputs(workload="swarm.json"), [arm], [arm]).setting.start == "events"
+    assert resolve(ExperimentInputs(start="moves"), [], [arm]).setting.start == "events"

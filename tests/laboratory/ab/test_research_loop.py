@@ -15,8 +15,9 @@ LOG = "with open('log', 'a') as log: log.write('{} ')\n"
 PLUGIN = """
 import os, random, sys, numpy
 from swarmlab.plugin import hookimpl
-sys.path.append("site")
-os.environ["MODE"] = "set"
+sys.path.append("lib/site-packages")
+random.seed(1)
+numpy.random.seed(1)
 import heavy
 heavy.loads += 1
 @hookimpl
@@ -24,7 +25,7 @@ def swarmlab_metrics():
     import lazy
     return {"loads": heavy.loads, "drawn": random.random() + numpy.random.random()}
 """
-LIBRARY = "import os, random, numpy\nloads = 0\nassert os.environ['MODE']\nrandom.seed(1)\nnumpy.random.seed(1)\n"
+LIBRARY = "import os, random, numpy\nloads = 0\nos.environ['MODE'] = 'set'\n"
 MEASURE = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_measure(cluster): return {}\n"
 
 
@@ -43,18 +44,37 @@ def ab(flags):
         ("", 2, 2),
         ("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", 5, 3),
         ("kept = open('log')", 5, 3),
+        ("random.random()", 5, 3),
+        ("numpy.random.random()", 5, 3),
     ],
 )
 def test_libraries_are_shared_if_that_is_safe_and_state_is_not(line, heavy, lazy):
-    Path("site").mkdir()
-    Path("site/heavy.py").write_text(LOG.format("heavy") + LIBRARY + line)
-    Path("site/lazy.py").write_text(LOG.format("lazy"))
+    Path("lib/site-packages").mkdir(parents=True)
+    Path("lib/site-packages/heavy.py").write_text(LOG.format("heavy") + LIBRARY + line)
+    Path("lib/site-packages/lazy.py").write_text(LOG.format("lazy"))
     Path("mine.py").write_text(LOG.format("mine") + PLUGIN)
     done = ab(f"--workload {SERVICES} --seeds 3 --candidate-plugin ./mine.py")
     imports = Counter(Path("log").read_text().split())
     assert (imports["mine"] > 3, imports["heavy"], imports["lazy"]) == (True, heavy, lazy), done.err
     runs = [run.result.metrics for run in load_runs("out")][3:]
     assert [(run["loads"], run["drawn"]) for run in runs] == [(imports["mine"] // 3, runs[0]["drawn"])] * 3
+
+
+@pytest.mark.parametrize(
+    ("before", "model"),
+    [
+        ("import config; config.K = 3", "from config import K"),
+        ("os.environ.setdefault('K', '3')", "import os; K = int(os.environ.get('K', 0))"),
+    ],
+)
+def test_a_helper_is_imported_after_the_code_that_configures_it(before, model):
+    Path("lib").mkdir()
+    Path("lib/config.py").write_text("K = 0")
+    Path("lib/model.py").write_text(model)
+    head = f"import os, sys; sys.path.append('lib'); {before}; import model\n"
+    Path("mine.py").write_text(head + MEASURE.format("dict(k=model.K)"))
+    ab(f"--workload {SERVICES} --seeds 1 --candidate-plugin ./mine.py")
+    assert [run.result.metrics["k"] for run in load_runs("out")] == [3, 3]
 
 
 @pytest.mark.parametrize("other", ["calls", "./clock.py"])

@@ -7,6 +7,7 @@ import random
 import re
 import shlex
 import subprocess
+import sys
 import time
 from functools import cache
 from pathlib import Path
@@ -19,7 +20,7 @@ from waiting import PATIENCE_SECONDS, wait_until
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment import run_keys
+from swarmlab.laboratory.experiment import fixed_inputs, run_keys
 from swarmlab.laboratory.experiment.backends import RunJob
 from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
 from swarmlab.laboratory.experiment.measures import ADVISORY
@@ -121,7 +122,9 @@ def test_own_code_is_reused_only_on_request(run_cache):
     for file in "roomy.py", "helper.py":
         append(file, "WEIGHT = 2\n")
         assert count_reused(f"{OWN} --output out --resume") == 1
-    ab(f"{BUILT_IN} --output out")
+    earlier = {file.name for file in Path("out/.runs").iterdir()}
+    assert "moved from .runs to out/.runs.old" in ab(f"{BUILT_IN} --output out").err
+    assert {file.name for file in Path("out/.runs.old").iterdir()} == earlier
     assert count_reused(f"{OWN} --output out --resume") == 1
 
 
@@ -168,8 +171,7 @@ def test_the_least_recently_used_runs_are_removed(tmp_path):
     store.load("a", bytes)
     store.save("c", value)
     assert [store.load(key, bytes) for key in "abc"] == [value, None, value]
-    store.clear()
-    assert (list(tmp_path.glob("*.run")), Path("tasks.csv").exists()) == ([], True)
+    assert Path("tasks.csv").exists()
 
 
 def test_invalid_settings_are_refused(monkeypatch):
@@ -225,6 +227,11 @@ def test_an_interrupted_compare_has_a_result_and_resumes(monkeypatch):
         "import collections, sys\nit = collections.OrderedDict(a=set([{}]), log=sys.stdout)",
         "import numpy\nit = numpy.array([0] * 999 + [{}] + [0] * 999)",
         "import numpy\nit = numpy.array([[{}], None], object)",
+        "import types\nit = types.MappingProxyType(dict(a={}))",
+        "it = dict(a={}).values()",
+        "import threading\nit = threading.Lock(), {}",
+        "class W:\n __wrapped__ = __call__ = len\nit = W()\nit.k = {}",
+        "import dataclasses, swarmlab.plugin as p\n@dataclasses.dataclass\nclass it(p.Strategy): k: int = {}",
         "import types\nit = types.ModuleType('own')\nit.weight = {}",
     ],
 )
@@ -235,6 +242,42 @@ def test_the_hash_of_an_object_follows_its_code_and_values(cell):
 
     first, again, edited = map(hash_object, [define(1), define(1), define(2)])
     assert first == again != edited
+
+
+def test_an_object_without_a_readable_state_never_has_the_same_hash(caplog):
+    numbers = (number for number in range(3))
+    assert hash_object(numbers) != hash_object(numbers)
+    assert "a generator cannot be resumed" in caplog.text
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+def test_compare_resumes_no_run_of_an_earlier_version_of_a_helper(is_file, monkeypatch, tmp_path):
+    code = Path("roomy.py").read_text().replace("return", "from signs import SIGN; return SIGN *")
+    Path("mine.py").write_text(code)
+    exec(code, names := {"__name__": "notebook"})
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def resume():
+        plugin = "./mine.py" if is_file else names["swarmlab_score"]
+        settings = {"seeds": 1, "skip_estimates": True, "output": "out", "resume": True}
+        return compare("tasks.csv", CLUSTER, candidate_plugins=plugin, **settings).reused
+
+    counts = []
+    for sign, restarts in (1, False), (-1, True), (-1, True), (-1, True):
+        Path("signs.py").write_text(f"SIGN = {sign}")
+        counts.append(resume())
+        if restarts:
+            sys.modules.pop("signs", None)
+    assert counts == [0, 1, 1, 2]
+
+
+def test_the_key_covers_each_built_in_that_opens_a_file():
+    root, opens = Path(__file__).parents[3], re.compile(r"\b(url)?open\(|\.read_(text|bytes)\(")
+    files = [*root.glob("plugins/**/*.py"), *root.glob("strategies/**/*.py")]
+    users = {
+        file.parent.name if file.stem == "exports" else file.stem for file in files if opens.search(file.read_text())
+    }
+    assert users == run_keys._WITH_EFFECTS | {option.partition(".")[0] for option in fixed_inputs._FILE_OPTIONS}
 
 
 LONG = f"{AB} --workload poisson:rate=1/s,tasks=20 --cluster {CLUSTER} --seeds 8 --all-seeds --jobs 2 -o json"

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -165,7 +166,9 @@ def _run_trials(
     workloads = [plan.setting.workload for plan in plans]
     most_runs = max(plan.seeds * len(plan.arms) for plan in plans)
     directory, executor = Path(options.results) if options.results else None, options.backend or "local"
-    reuse = ReuseSettings(partial(print_line, error=True), not options.no_cache, directory, bool(options.resume))
+    is_remote = executor == "ray" and os.environ.get("RAY_ADDRESS")  # No key covers the software of other machines.
+    uses_cache = not (options.no_cache or is_remote)
+    reuse = ReuseSettings(partial(print_line, error=True), uses_cache, directory, bool(options.resume))
     create = partial(create_backend, executor, options.jobs, workloads, most_runs)
     with closing(ReusingBackend(create, RunResult, reuse, executor)) as backend:
         for place, plan in enumerate(plans):

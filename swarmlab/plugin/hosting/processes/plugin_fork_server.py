@@ -18,9 +18,8 @@ import socket
 import sys
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -46,8 +45,6 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
 
 #: Most seconds for the imports of libraries, as for the loading of a plugin.
 _IMPORT_SECONDS = 60
-#: Functions that give a fork the states of those global random generators that a library has seeded.
-_seedings: list[Callable[[], None]] = []
 
 
 def main() -> None:
@@ -129,19 +126,18 @@ def _enter(request: ForkRequest) -> None:
 def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
     """Import libraries, send a byte, and become a fork server.
 
-    It ends without that byte if they fail, start threads or keep files open, which forks cannot share. Each plugin
-    server then imports them itself, and reports any error.
+    It ends without that byte if they fail or cannot be shared. Each plugin server then imports them itself, and
+    reports any error.
     """
     try:
         _enter(request)
         with os.fdopen(descriptors[1], "rb") as file:
             libraries = msgspec.msgpack.decode(file.read(), type=LibraryImports)
-        open_files = set(Path("/proc/self/fd").iterdir())
         signal.alarm(_IMPORT_SECONDS)
-        _import_libraries(libraries)
+        can_share = _import_libraries(libraries)
         signal.alarm(0)
         sys.stdout.flush()
-        if can_fork() and set(Path("/proc/self/fd").iterdir()) == open_files:
+        if can_share:
             gc.freeze()
             control = socket.socket(fileno=descriptors[0])
             control.send(b"1")
@@ -150,18 +146,22 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
         os._exit(1)
 
 
-def _import_libraries(libraries: LibraryImports) -> None:
+def _import_libraries(libraries: LibraryImports) -> bool:
+    """Import them, and return whether a fork has the same state as if its plugin had done so."""
     sys.path[:] = map(os.fsdecode, libraries.path)
-    os.environb.update(libraries.environment)
     freeze_process({os.fsdecode(path): source for path, source in libraries.sources.items()})
-    python_state, numpy_state = random.getstate(), repr(np.random.get_state())
+    before = _read_unshared_state()
     for name in libraries.modules:
         with suppress(ModuleNotFoundError):  # It was loaded by its path.
             import_module(name)
-    if random.getstate() != python_state:
-        _seedings.append(partial(random.setstate, random.getstate()))
-    if repr(np.random.get_state()) != numpy_state:
-        _seedings.append(partial(np.random.set_state, np.random.get_state()))
+    # Any other variable is from the plugin, which may have set it for these imports.
+    return can_fork() and _read_unshared_state() == before and os.environb == libraries.environment
+
+
+def _read_unshared_state() -> object:
+    """Return the open files and the global random generators. Each plugin server needs its own."""
+    _, keys, position, *_ = np.random.get_state()
+    return set(Path("/proc/self/fd").iterdir()), random.getstate(), list(keys), position
 
 
 def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
@@ -172,8 +172,6 @@ def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if "numpy.random" in sys.modules:  # Else its import seeds it.
             np.random.seed()  # All forks would draw the same numbers.
-        for seed in _seedings:
-            seed()
         server = PluginServer(socket.socket(fileno=descriptors[0]))
         if request.files is None:
             os.dup2(2, 1)  # What a strategy prints is no output of the command.

@@ -183,7 +183,7 @@ class LibraryImports(api.Value, frozen=True, kw_only=True):
 
     #: {name: file}, in the order of their imports.
     modules: Mapping[str, bytes]
-    #: `sys.path` and the environment, which a plugin may have set for them.
+    #: `sys.path` and the environment afterwards.
     path: tuple[bytes, ...]
     environment: Mapping[bytes, bytes]
     #: As for `freeze_process`.
