@@ -20,6 +20,14 @@ _MANIFEST = '"$examples/kubernetes/swarmlab.yml"'
 #: In the loop over NAMESPACE/NAME.
 _NAMESPACE = '-n "${d%/*}"'
 _DEPLOYMENT = _NAMESPACE + ' "deployment/${d#*/}"'
+#: With a holder, the user's own pauses and a halt outlast the block.
+_PAUSE_FLAGS = "--kube --holder opt-in"
+#: The objects in the namespace that are not the user's. Kubernetes writes a template's hash with these characters.
+_OWN_OBJECTS = (
+    "deployment.apps/swarmlab(-watchdog)?",
+    "(replicaset.apps|pod)/swarmlab(-watchdog)?-[4-9bcdf]{5,10}(-[a-z0-9]{5})?",
+    "configmap/(swarmlab-state|kube-root-ca[.]crt)",
+)
 
 
 def write_opt_in(deployments: Sequence[str], *, pauses: bool) -> tuple[str, ...]:
@@ -29,7 +37,11 @@ def write_opt_in(deployments: Sequence[str], *, pauses: bool) -> tuple[str, ...]
     """
     rollouts = _to_loop(deployments, *_write_rollout({"name": GATE}))
     if pauses:
-        rollouts = ("swarmlab rebalance pause --kube || exit", *rollouts, "swarmlab rebalance resume --kube")
+        rollouts = (
+            f"swarmlab rebalance pause {_PAUSE_FLAGS} || exit",
+            *rollouts,
+            f"swarmlab rebalance resume {_PAUSE_FLAGS}",
+        )
     return _to_subshell(
         *_WRITE_MANIFEST,
         f"kubectl get {_WATCHDOG} ||",  # Users adapt the manifest.
@@ -55,15 +67,18 @@ def write_opt_out(deployments: Sequence[str]) -> tuple[str, ...]:
         f"  xargs -r kubectl delete {_NAMESPACE} rs",
     )
     first, *others = _to_subshell(
+        "trap 'echo \"Stopped at $d. It and later Deployments may still be gated. Fix it, and repeat this.\"' EXIT",
         *rollouts,
+        "trap - EXIT",
         # The watchdog ends an interrupted move.
         "kubectl wait pods -A -l swarmlab.io/released --for delete --timeout 3m || exit",
         "left=$(kubectl get deploy,rs,rc,sts,ds,cronjobs,jobs,pods -A "
         "-o custom-columns=:.kind,:.metadata.namespace,:.metadata.name,:..schedulingGates,:..schedulerName) || exit",
         f"if echo \"$left\" | grep -E '{GATE}| {SCHEDULER_NAME}$'; then",
         "  echo 'These still need swarmlab. Change or delete them, and repeat this.'; exit 1; fi",
-        "left=$(kubectl get -n swarmlab all,secrets,pvc -o name) || exit",
-        'if echo "$left" | grep / | grep -v /swarmlab; then',
+        "left=$(kubectl get -n swarmlab all,secrets,pvc,cm -o name) || exit",
+        'if echo "$left" | grep / |',
+        f"  grep -Evx '{'|'.join(_OWN_OBJECTS)}'; then",
         "  echo 'These would be lost with the namespace swarmlab. Move or delete them, and repeat this.'; exit 1; fi",
         *_WRITE_MANIFEST,
         f"kubectl delete --ignore-not-found --wait=false -f {_MANIFEST}",

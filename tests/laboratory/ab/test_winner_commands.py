@@ -336,7 +336,14 @@ def test_no_gate_is_added_after_a_failed_step(failing, patches):
         ("*cronjobs*) echo Pod swarmlab swarmlab none default-scheduler", True),
         ("*cronjobs*) echo Job a b swarmlab.io/placement default-scheduler", False),
         ("*cronjobs*) echo Job a b none swarmlab", False),
-        ("*secrets*) echo pod/swarmlab-watchdog-1", True),
+        ("*secrets*) echo pod/swarmlab-watchdog-7c9d5f6b84-x2k4q; echo replicaset.apps/swarmlab-7c9d5f6b8", True),
+        ("*secrets*) echo deployment.apps/swarmlab-watchdog; echo deployment.apps/swarmlab", True),
+        ("*,cm*) echo configmap/kube-root-ca.crt; echo configmap/swarmlab-state", True),
+        ("*,cm*) echo configmap/swarmlab-plugins", False),
+        ("*secrets*) echo persistentvolumeclaim/swarmlab-recordings", False),
+        ("*secrets*) echo secret/swarmlab-registry", False),
+        ("*secrets*) echo deployment.apps/swarmlab-grafana", False),
+        ("*secrets*) echo pod/swarmlab-debug", False),
         ("*secrets*) echo secret/mine", False),
         *(
             (f"*{step}*) false", False)
@@ -349,3 +356,18 @@ def test_the_watchdog_is_deleted_only_if_nothing_needs_it(case, deletes):
     lines = ["swarmlab() { :; }; mktemp() { :; }", kubectl, *write_opt_out(["a/b"]), "swarmlab_undo && echo ok; :"]
     said = subprocess.check_output(["sh"], input="\n".join(lines), text=True).split()
     assert ("deleted" in said, "ok" in said) == (deletes, deletes)
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize(("failing", "is_stuck"), [("rollout*/web", True), ("patch*/web", True), ("wait", False)])
+def test_the_undo_says_which_deployments_keep_the_gate(shell, failing, is_stuck):
+    kubectl = f'kubectl() {{ case "$*" in {failing}*) false;; *) echo found; esac; }}'
+    script = "\n".join([kubectl, *write_opt_out(["a/api", "a/web", "a/mail"]), "swarmlab_undo"])
+    done = subprocess.run([shell], input=script, text=True, capture_output=True, check=False)
+    assert done.returncode == 1
+    assert ("Stopped at a/web" in done.stdout, "may still be gated" in done.stdout) == (is_stuck, is_stuck)
+
+
+def test_the_opt_in_ends_only_its_own_pause():
+    lines = [line.removesuffix(" || exit") for line in write_opt_in(["a/b"], pauses=True) if "rebalance" in line]
+    assert [parse(line.strip()).holder for line in lines] == ["opt-in", "opt-in"]
