@@ -44,6 +44,10 @@ _NO_GATE = (
     "its pods are created without the scheduling gate, so a new one could not be sent to a node; to opt in, add "
     f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment, {AFTER_WATCHDOG}"
 )
+_GATE_CAUSES_DOWNTIME = (
+    "its pods are created without the scheduling gate, and adding it would cause downtime, since a rollout of its "
+    "Deployment stops all pods (strategy Recreate, or maxUnavailable >= replicas)"
+)
 _STAYS_OUT = "it is a system component or belongs to an operator, so it should not get the scheduling gate"
 _NO_DEPLOYMENT = "its ReplicaSet belongs to no Deployment"
 _START_ANYWAY = (
@@ -113,7 +117,10 @@ def make_promise(
         return replace(promise, objection=_NO_DEPLOYMENT)
     if not (replica_set.spec.template.spec.has_gate or assumes_gate):
         is_system = is_system_component(pod.namespace, replica_set.spec.template.spec.priority_class_name)
-        why = _STAYS_OUT if is_system or deployment.metadata.owner_references else _NO_GATE
+        if is_system or deployment.metadata.owner_references:
+            why = _STAYS_OUT
+        else:
+            why = _GATE_CAUSES_DOWNTIME if deployment.stops_all_pods else _NO_GATE
         return replace(_COMMON, objection=why, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):

@@ -26,6 +26,7 @@ from swarmlab.formats.kubernetes.objects import (
 )
 from swarmlab.formats.kubernetes.pod_terms import by_names
 from swarmlab.formats.kubernetes.staying_pods import GATE
+from swarmlab.formats.kubernetes.workload_objects import may_stop_all
 
 #: Kinds that create pods from a template.
 CONTROLLERS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicaSet", "ReplicationController")
@@ -135,13 +136,9 @@ class PodController(KubernetesValue, frozen=True, kw_only=True):
     @property
     def stops_all_pods(self) -> bool:
         """Whether a rollout of a Deployment may stop all old pods before a new one is ready."""
-        strategy, replicas = self.spec.strategy, self.spec.replicas
+        strategy = self.spec.strategy
         limit = str(strategy.rolling_update.get("maxUnavailable", "25%"))
-        number = limit.removesuffix("%")
-        if strategy.type == "Recreate" or not number.isdecimal():
-            return True
-        unavailable = int(number) * replicas // 100 if limit.endswith("%") else int(number)
-        return max(unavailable, 0 if self.surges else 1) >= replicas
+        return strategy.type == "Recreate" or may_stop_all(self.spec.replicas, limit, surges=self.surges)
 
     @property
     def pod_count(self) -> int:

@@ -162,6 +162,15 @@ class RollingUpdate(KubernetesValue, frozen=True, kw_only=True):
     max_unavailable: int | str = "25%"
 
 
+def may_stop_all(replicas: int, max_unavailable: str, *, surges: bool) -> bool:
+    """Return whether a rolling update may stop all old pods before a new one is ready; True for an invalid limit."""
+    number = max_unavailable.removesuffix("%")
+    if not number.isdecimal():
+        return True
+    unavailable = int(number) * replicas // 100 if max_unavailable.endswith("%") else int(number)
+    return max(unavailable, 0 if surges else 1) >= replicas
+
+
 class RolloutStrategy(KubernetesValue, frozen=True, kw_only=True):
     """How a Deployment replaces its pods."""
 
@@ -196,6 +205,13 @@ class Deployment(WorkloadObject, frozen=True, kw_only=True):
         """Whether its rollouts may have more pods than replicas."""
         strategy = self.spec.strategy
         return strategy.type != "Recreate" and strategy.rolling_update.max_surge not in (0, "0%")
+
+    @property
+    def stops_all_pods(self) -> bool:
+        """Whether a rollout may stop all old pods before a new one is ready."""
+        strategy = self.spec.strategy
+        limit = str(strategy.rolling_update.max_unavailable)
+        return strategy.type == "Recreate" or may_stop_all(self.spec.replicas, limit, surges=self.surges)
 
     @property
     def needs_all_replicas(self) -> bool:

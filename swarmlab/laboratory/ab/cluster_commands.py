@@ -50,7 +50,8 @@ _OPT_IN = (
     "pending whenever attach is down: "
     "'swarmlab demo examples && kubectl apply -f examples/kubernetes/swarmlab.yml && kubectl rollout status "
     f"-n swarmlab deployment/{WATCHDOG}'. Once that succeeds, add 'schedulingGates: [{{name: {GATE}}}]' to their "
-    "templates, which starts a rollout. Skip system components, and workloads that an operator owns. To undo it, see "
+    "templates, which starts a rollout. Skip system components, and workloads that an operator owns. With the "
+    "strategy Recreate, or maxUnavailable >= replicas, that rollout causes downtime. To undo it, see "
     "'Uninstall' in 'swarmlab help kubernetes'."
 )
 _WAITS_FOR_DATA = (
