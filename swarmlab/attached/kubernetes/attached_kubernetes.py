@@ -264,7 +264,7 @@ class AttachedKubernetes(AttachedCluster):
                 answered.set()
 
     async def _follow_facts(self) -> None:
-        risk = ""
+        risk = watchdog.describe_risk(self.status)  # The command prints this one at startup.
         while True:
             await asyncio.sleep(_FACTS_SECONDS)
             await self._read_facts()

@@ -1,10 +1,13 @@
 """Whether the watchdog is ready, and which Deployments need it."""
 
 import json
+from unittest.mock import AsyncMock, Mock, PropertyMock
 
 import pytest
 from kubernetes_builders import deployment
 
+from swarmlab import api
+from swarmlab.attached.kubernetes import attached_kubernetes
 from swarmlab.attached.kubernetes.messages import KindUnreadable, ObjectsSeen
 from swarmlab.attached.kubernetes.workload_index import DEPLOYMENTS, REPLICA_SETS, WorkloadIndex
 
@@ -37,3 +40,14 @@ def test_only_the_newest_revision_needs_the_watchdog(gated, names):
 
     owners = [{"kind": "Deployment", "name": "web", "uid": "d", "controller": True}]
     assert index([build("d", "2")], [build(each, each, ownerReferences=owners) for each in "12"]).list_gated() == names
+
+
+@pytest.mark.parametrize(("first", "warnings"), [("missing", 0), ("ready", 1)])
+async def test_only_a_new_risk_is_logged(first, warnings, monkeypatch):
+    monkeypatch.setattr(attached_kubernetes, "_FACTS_SECONDS", 0)
+    states = [api.KubernetesStatus(watchdog=each, gated_deployments=("a/b",)) for each in (first, "missing", "missing")]
+    cluster = Mock(_read_facts=AsyncMock(side_effect=[None, None, EOFError]))
+    type(cluster).status = PropertyMock(side_effect=states)
+    with pytest.raises(EOFError):
+        await attached_kubernetes.AttachedKubernetes._follow_facts(cluster)
+    assert cluster.event_log.record.call_count == warnings
