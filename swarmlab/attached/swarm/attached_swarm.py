@@ -99,8 +99,6 @@ class AttachedSwarm(AttachedCluster):
         self._reading = asyncio.Lock()
         #: {image: why it cannot be read}
         self.image_errors: Mapping[str, str] = {}
-        #: Images that were not looked up, since their services could not move.
-        self._skipped_images = set[str]()
 
     @property
     def description(self) -> str:
@@ -189,11 +187,14 @@ class AttachedSwarm(AttachedCluster):
         allowed = split_list(load_state(self.core.view).settings.allow)
         movable = list_movable_images(self.core.view.services(), allowed)
         skipped = self._mirror.images - movable - self._images.facts.keys()
+        before = self._mirror.skipped_images
+        # Labels may change during the lookups.
+        self._mirror.set_skipped_images(before | skipped, self.clock())
         await self._images.read_registries(movable, self.core.view.nodes())
         self._apply_images()
-        if self._skipped_images & movable:
+        self._mirror.set_skipped_images(skipped, self.clock())
+        if before & movable:
             self.core.plan_again()
-        self._skipped_images = skipped
 
     async def _follow_registries(self) -> None:
         """Look up new images. A slow registry must not delay the readings of the swarm."""

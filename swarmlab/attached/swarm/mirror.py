@@ -25,6 +25,7 @@ from swarmlab.formats.docker_json import (
 )
 from swarmlab.framework.store import Store
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, promise_id, to_promise_resource
+from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
 
 #: {kind: path of the list}
@@ -145,6 +146,8 @@ class SwarmMirror:
         self._recent: set[str] = set()
         #: {image: its facts}, as far as the manager has the image.
         self._images: Mapping[str, api.ImageFacts] = {}
+        #: Images that were not looked up, since their services could not move.
+        self.skipped_images = set[str]()
 
     @property
     def remains(self) -> RemainsRead:
@@ -161,6 +164,14 @@ class SwarmMirror:
         """Commit the facts of the images that can be read."""
         changed = {name for name in (*images, *self._images) if images.get(name) != self._images.get(name)}
         self._images = images
+        self._commit_images(changed, now)
+
+    def set_skipped_images(self, images: set[str], now: api.Instant) -> None:
+        """Commit that the tasks of these images stay, even if an update of their service allows `unknown-image`."""
+        changed, self.skipped_images = images ^ self.skipped_images, images
+        self._commit_images(changed, now)
+
+    def _commit_images(self, changed: set[str], now: api.Instant) -> None:
         tasks = [task for task in self._store.view.tasks() if _image_of(task.spec) in changed] if changed else []
         services = sorted({task.service_id for task in tasks})
         found = (*map(self._with_image, tasks), *self._read_services(services, now))
@@ -284,6 +295,8 @@ class SwarmMirror:
             image = self._images.get(_image_of(found.spec.task))
             can_remove = self._can_remove and image is not None and not image.volumes
             promise = make_promise(ServiceReading(service, tasks), now, self._rollback_time, can_remove=can_remove)
+            if _image_of(found.spec.task) in self.skipped_images and list_movable_images([found]):
+                promise = replace(promise, objection="its image has not been looked up yet")
             if promise.only_on_request:
                 self._recent.add(key)
             # Docker's JSON does not say with which ports a task was created, so they count as those of the service.

@@ -16,12 +16,14 @@ from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
 from attached.swarm.test_attached_swarm import attach_to
 
 from swarmlab import api
+from swarmlab.attached.swarm.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached.swarm.swarm_core import SwarmCore
 from swarmlab.edges.docker import Engine, image_reader, registry
 from swarmlab.edges.docker.logins import read_login
 from swarmlab.edges.docker.registry import RegistryBackoff, read_image_facts
 from swarmlab.formats.docker_json import service_from_json
 from swarmlab.laboratory.traces.formats.docker_swarm import read_swarm
+from swarmlab.scheduling.moves import load_promise
 from swarmlab.scheduling.rebalancer.guards.rules import list_movable_images
 
 LOGIN = b64encode(b"owner:secret").decode()
@@ -314,3 +316,24 @@ async def test_an_image_is_looked_up_once_its_service_can_move(registries, tmp_p
         service["Version"]["Index"] += 100
         await planned.wait()
     assert own.requests
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_a_service_that_becomes_movable_waits_for_its_lookup(is_readable, registries, tmp_path, monkeypatch):
+    monkeypatch.setattr(AttachedSwarm, "_follow_registries", lambda _: asyncio.Event().wait())
+    swarm = create_swarm(web=registries[0].push("web"))
+    if not is_readable:
+        registries[0].documents.clear()
+    service = swarm.services["web"]
+    service["Spec"]["Labels"] = {"swarmlab.rebalance": "never"}
+    async with (
+        model_engine(tmp_path, swarm) as address,
+        AttachedSwarm(SwarmConfig(socket=tmp_path / "attached.sock", docker=address)) as attached,
+    ):
+        assert not load_promise(attached.core.view, "web").objection
+        service["Spec"]["Labels"] = {"swarmlab.rebalance.allow": "unknown-image"}
+        service["Version"]["Index"] += 100
+        await attached._read([api.Service])
+        assert load_promise(attached.core.view, "web").objection == "its image has not been looked up yet"
+        await attached._read_registries()
+        assert not load_promise(attached.core.view, "web").objection

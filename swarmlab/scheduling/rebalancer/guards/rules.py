@@ -502,7 +502,7 @@ def list_movable_images(services: Iterable[api.Service], allowed: Collection[str
     images = set()
     for service in services:
         view = to_service_view(service)
-        # After a change of its labels, such a service would not wait for the lookup.
+        # Only a known volume keeps such a service in place, so its image is read early.
         moves_unread = UNKNOWN_IMAGE in allowed or MoveRules().allows(view, UNKNOWN_IMAGE)
         if (container := service.spec.task.container) and (moves_unread or _can_move(service, view)):
             images.add(container.image)
