@@ -69,7 +69,7 @@ def find_doubtful_stacks(path: Path) -> list[Path]:
     """Return the files that `find_stacks` leaves out, although their names or some keys are those of a stack."""
     found = []
     for file in _list_visible(path):
-        start = _read_start(file)
+        start = _read_possible_stack(file)
         is_named_so = has_compose_name(file) or file.stem.endswith("stack")
         has_keys = is_stack(start) or (_SERVICE_KEY.search(start) and not is_kubernetes(start))
         if plain_name(file).endswith((".yml", ".yaml")) and (is_named_so or has_keys) and not _is_stack_file(file):
@@ -84,7 +84,7 @@ def has_compose_name(file: Path) -> bool:
 
 def has_service_keys(file: Path) -> bool:
     """Return whether a file has a key such as `image` or `deploy` outside of comments."""
-    return _SERVICE_KEY.search(re.sub("#.*", "", _read_start(file))) is not None
+    return _SERVICE_KEY.search(re.sub("#.*", "", _read_possible_stack(file))) is not None
 
 
 def _list_visible(path: Path) -> Iterable[Path]:
@@ -92,7 +92,7 @@ def _list_visible(path: Path) -> Iterable[Path]:
 
 
 def _is_stack_file(file: Path) -> bool:
-    start = _read_start(file)
+    start = _read_possible_stack(file)
     if not is_stack(start):
         return False
     if _SERVICE_KEY.search(start) or ".override." in file.name or has_compose_name(file):
@@ -121,9 +121,17 @@ def has_nodes(file: Path) -> bool:
     return _NODE.search(_read_start(file)) is not None
 
 
-def _read_start(file: Path) -> str:
+def _read_possible_stack(file: Path) -> str:
+    """Return all of a YAML file that may be a stack, since `services` can come last. Of others, return the start."""
+    start = _read_start(file)
+    if start and file.suffix in (".yml", ".yaml") and (size := file.stat().st_size) > _START:
+        return start if is_kubernetes(start) else _read_start(file, size)
+    return start
+
+
+def _read_start(file: Path, size: int = _START) -> str:
     try:
-        return read_text(file, _START)
+        return read_text(file, size)
     except api.InvalidSpec:
         return ""  # Such as an empty or a binary file.
 

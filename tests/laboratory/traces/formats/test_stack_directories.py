@@ -265,3 +265,10 @@ def test_a_production_file_with_a_typo_has_to_be_fixed():
     write({"compose.yml": WEB, "compose.prod.yml": scaled(3).replace("services", "servces")})
     [doubt] = open_trace("lab").about["doubts"]
     assert "skip" not in doubt
+
+
+def test_services_are_found_after_a_long_preamble():
+    preamble = f"# {'-' * 98}\n" * 700
+    write({"a.yml": WEB, "b.yml": preamble + WEB, "c.yml": preamble + WEB.replace("services", "servces")})
+    assert list_services("lab") == ["a_web", "b_web"]
+    assert open_trace("lab").about["notes"][0].startswith("lab/c.yml is left out")
