@@ -3,16 +3,20 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 from kubernetes_builders import deployment
 from laboratory.measured_clusters import to_node, to_pod, write_inventory
 
+from swarmlab import api
 from swarmlab.laboratory.ab.advice import _describe_standstill
 from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
 from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
@@ -134,6 +138,7 @@ def advise(*services, **sizes):
         ([service("zapi", "aaaaabbbb", NOT_ON_C, **ROLLBACK), MAIL], []),
         ([service("zapi", "aaaaabbbb", VOLUME, **ROLLBACK), *singles("aabb")], ["zapi", DOWNTIME]),
         (singles("aabb", **ROLLBACK), [LABEL]),
+        ([service("zapi", "ab" * 8 + "cc", **ROLLBACK)], ["zapi", LABEL]),
     ],
 )
 def test_the_largest_obstacle_is_named_first(services, named):
@@ -186,3 +191,23 @@ def test_system_namespaces_and_bare_replica_sets_get_no_gate():
     pods[0]["metadata"]["labels"] = {}
     write_inventory("app.json", to_node("a"), *pods)
     assert list(list_opt_ins(open_trace("app.json"))) == ["shop/web"]
+
+
+def test_a_remedy_is_suggested_if_one_of_several_targets_has_room(monkeypatch):
+    """The tasks of an overloaded node have several targets: here the full node b, and c."""
+    find, targets = StandstillNotes._find_reason, np.array([False, True, True])
+    monkeypatch.setattr(StandstillNotes, "_find_reason", lambda own, move, _, checks: find(own, move, targets, checks))
+    filling = {"Resources": {"Reservations": {"MemoryBytes": 31 * 2**30}}}
+    assert LABEL in advise(service("api", "aaaa", LARGE, **ROLLBACK), service("db", "b", filling, **NEVER))
+
+
+@pytest.mark.parametrize("delay", [{}, {"Delay": 0}, {"Delay": 899 * 10**9}])
+def test_a_task_that_restarts_soon_counts_as_running(delay):
+    restarting = service("web", "a", {"RestartPolicy": {"Condition": "any", **delay}}, "ready", "ready")
+    assert len(trace_from_api(*export(restarting, MAIL))) == 4
+
+
+def test_a_temporary_obstacle_does_not_hide_the_label(monkeypatch):
+    check, temporary = MoveChecks.check_departure, api.Reason("budget", "the budget is used up")
+    monkeypatch.setattr(MoveChecks, "check_departure", lambda *given, **more: check(*given, **more) or temporary)
+    assert LABEL in advise(API)

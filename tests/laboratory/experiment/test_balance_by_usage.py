@@ -11,6 +11,7 @@ from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.api import TaskState
 from swarmlab.laboratory import run_workload
+from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.testing import SchedulerHarness, a_node, a_task
 
 SINGLE = "swarmlab.rebalance.allow=one-replica"
@@ -139,3 +140,9 @@ def test_the_reason_of_a_move_names_the_widest_gap(used, words):
     nodes = SchedulerHarness([a_node("a"), a_node("b"), task]).seen().nodes
     reasons = MoveReasons(nodes, SimpleNamespace(is_measured=True, used=used, size=(4, 4)), None)
     assert words in reasons._compare_loads(0, 1, ["cpu"])
+
+
+def test_an_overload_without_movable_tasks_has_a_reason(run, monkeypatch):
+    monkeypatch.setattr(StandstillNotes, "_list_moves", lambda *_: ())
+    [note] = run(machines=TWO[:1], tasks=["0,1,web,"], usage=["0,web,5,"]).held_back.standstill
+    assert note.endswith("no task that could move causes that")

@@ -129,3 +129,14 @@ def test_tasks_that_fit_on_any_nodes_fit_on_random_ones(seed):
                 assert roomy
                 free[:, rng.choice(roomy)] -= size
     assert proven > 30
+
+
+@pytest.mark.parametrize(("limit", "stored"), [(1, 1), (1000, 2)])
+def test_a_full_block_is_computed_before_the_next_sample(limit, stored, monkeypatch):
+    monkeypatch.setattr(load_series, "BLOCK_VALUES", limit)
+    harness = SchedulerHarness(a_node("n0"))
+    series = load_series.LoadSeries(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=False)
+    for name in "ab":
+        harness.create(a_task(name))
+        series.sample(harness.seen())
+    assert len(series._block) == stored
