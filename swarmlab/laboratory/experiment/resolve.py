@@ -98,8 +98,8 @@ def _check_sites(clusters: Sequence[str]) -> None:
         return
     sites, others = list[str](), list[str]()
     for name in names:
-        is_site = any(SLURM_SITE in machine.labels for machine in open_machines(name)[0])
-        (sites if is_site else others).append(name)
+        machines, _ = open_machines(name)
+        (sites if SLURM_SITE in machines[0].labels else others).append(name)
     if sites and others:
         raise ConflictingSettings(
             f"{others[0]} lacks the partitions and settings of {sites[0]}, wanted: an edited copy of that file"

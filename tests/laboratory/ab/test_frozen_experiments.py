@@ -176,5 +176,5 @@ def test_a_report_beside_manifests_is_no_input():
 
 def test_a_file_with_the_name_of_a_generator_is_hashed_and_a_directory_is_not():
     Path("tasks.csv").rename("services")
-    files = read_inputs(InputSources("services", "", ("lib",))).files
+    files = read_inputs(InputSources("poisson:tasks=1 + services", "", ("lib",))).files
     assert {Path(path).name: bool(digest) for path, digest in files.items()} == {"lib": False, "services": True}

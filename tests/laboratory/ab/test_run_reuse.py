@@ -21,9 +21,10 @@ from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import fixed_inputs, run_keys
-from swarmlab.laboratory.experiment.backends import RunJob
+from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
 from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.run_store import RunStore
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.object_digests import hash_object
@@ -111,6 +112,23 @@ def test_nothing_is_stored_or_reused_after_swarmlab_has_changed(monkeypatch, run
     assert ab(BUILT_IN).err.count("swarmlab has changed") == 1
     assert "swarmlab has changed" in ab(f"{BUILT_IN} --no-cache --output out").err
     assert not run_cache.exists()
+
+
+def test_which_store_serves_which_run(monkeypatch):
+    def count(*plugins, **settings):
+        run = Run(workload="poisson", strategy="spread", plugins=plugins)
+        job = RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run)))
+        backend = ReusingBackend(lambda: SerialBackend(lambda _: "result"), str, ReuseSettings(said.append, **settings))
+        assert list(backend.results([job])) == [(job, "result")]
+        backend.close()
+        return backend.reused
+
+    said, resumed = [], {"directory": Path("out"), "resumes": True, "uses_cache": False}
+    assert [count(**resumed), count(**resumed), count(), count(), count(uses_cache=False)] == [0, 1, 0, 1, 0]
+    assert said == ["Reused 0 of 1 run.", "Reused 1 of 1 run.", "Reused 1 of 1 run."]
+    assert [count(plugin) for plugin in ("./roomy.py", "decisions") * 2] == [0] * 4
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", 0)
+    assert [count(), count(**resumed)] == [0, 0]
 
 
 def test_own_code_is_reused_only_on_request(run_cache):
