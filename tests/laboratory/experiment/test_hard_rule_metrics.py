@@ -46,13 +46,16 @@ def test_a_workload_without_hard_rules_lacks_the_metric(run):
 def test_a_custom_metric_keeps_the_name(run):
     hook = "measure(): return {'hard_violations': 7}"
     assert run("sim run --plugin ./mine.py", a_site("service==db", []), hook)["metrics"]["hard_violations"] == 7
+    report = run("ab --candidate-plugin ./mine.py --seeds 1 --jobs 1", a_site("service==db", []), hook)
+    assert [one["metrics"]["hard_violations"] for one in report["runs"]] == [7, 7]
 
 
 def test_a_split_is_worse_although_it_evens_the_load(run):
     site = a_site("service==db", [{"at": "1m", "update": {"db": {"cpus": 1, "image": "app:2"}}}], cpus=1)
     hook = "filter(task, node): return task.service != 'db' or not node.count('web')"
     [result] = run("ab --candidate-plugin ./mine.py --seeds 3 --jobs 1", site, hook)["comparisons"]
-    assert result["verdict"] == "worse"
+    [effect] = (one for one in result["effects"] if one["metric"] == "hard_violations")
+    assert (result["verdict"], effect["candidate"]) == ("worse", pytest.approx(2 * 19 / 20, abs=0.02))
     assert result["reason"].startswith("worse: hard_violations; better: imbalance")
 
 
@@ -112,3 +115,14 @@ def test_a_task_counts_as_pending_once_its_small_node_is_no_longer_excluded(run)
     cluster = "1x4cpu/8GiB+1x8cpu/8GiB+1x2cpu/8GiB"
     metrics = run(f"sim run --cluster {cluster} --plugin ./mine.py --horizon 10m", stack, hook)["metrics"]
     assert (metrics["placed"], metrics["unplaced"]) == (2, pytest.approx(1 / 3))
+
+
+def test_a_node_that_is_accepted_later_does_not_hide_a_replica_without_room(run):
+    logs = {"mode": "global", "resources": {"reservations": {"memory": "2G"}}}
+    stack = {"services": {"logs": {"image": "app", "deploy": logs}}}
+    hook = "filter(task, node): return node.cpus != 8 or task.age_seconds > 60"
+    hook += "\n@hookimpl\ndef swarmlab_limit(nodes):\n    import numpy, swarmlab.plugin as p"
+    hook += "\n    return p.Limit(numpy.arange(3), 1 * (nodes.cpu_total > 2e9), 'quota')"
+    cluster = "1x4cpu/8GiB+1x8cpu/8GiB+1x2cpu/8GiB"
+    metrics = run(f"sim run --cluster {cluster} --plugin ./mine.py --horizon 10m", stack, hook)["metrics"]
+    assert (metrics["placed"], metrics["unfinished"]) == (2, 1)
