@@ -24,6 +24,11 @@ MOVE_HORIZON = api.Duration(4 * api.HOUR)
 #: Default cluster and workload for strategies that plan batches: services that arrive together, and just fit.
 BATCH_CLUSTER = "13x8cpu/32GiB"
 BATCH_WORKLOAD = "services:count=40,replicas=1,cpu=choice:0.5:1:2:2:6,memory=choice:1GiB:2GiB:4GiB"
+#: Default workload for both: services of mixed sizes that arrive together, on unequal nodes that fail and return.
+MIXED_WORKLOAD = (
+    "services:count=12,replicas=choice:1:2:3,cpu=choice:0.25:0.5:1:2,memory=choice:256MiB:1GiB:4GiB"
+    " | machines:3x8cpu/32GiB+3x16cpu/64GiB | failures:mtbf=3h,mttr=5m,span=3h"
+)
 
 
 def with_workload(inputs: ExperimentInputs, arms: Sequence[LoadedArm]) -> ExperimentInputs:
@@ -39,7 +44,9 @@ def with_workload(inputs: ExperimentInputs, arms: Sequence[LoadedArm]) -> Experi
     if has_queue:
         return replace(inputs, cluster=JOB_CLUSTER, workload=JOB_WORKLOAD)
     if any(one.moves_tasks or one.settings for one in arms):
-        return replace(inputs, workload=MOVE_WORKLOAD, horizon=inputs.horizon or MOVE_HORIZON)
+        has_planner = any(one.plans_batches and not one.moves_tasks for one in arms)
+        workload = MIXED_WORKLOAD if has_planner else MOVE_WORKLOAD
+        return replace(inputs, workload=workload, horizon=inputs.horizon or MOVE_HORIZON)
     if any(one.plans_batches for one in arms):
         return replace(inputs, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
     return replace(inputs, cluster=CLUSTER, workload=WORKLOAD)
