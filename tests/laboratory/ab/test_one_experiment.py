@@ -223,3 +223,12 @@ def test_arms_that_move_nothing_get_tasks_to_place():
     arm = LoadedArm(Arm(strategy="spread"), switches_machines=True)
     assert resolve(ExperimentInputs(workload="swarm.json"), [arm], [arm]).setting.start == "events"
     assert resolve(ExperimentInputs(start="moves"), [], [arm]).setting.start == "events"
+
+
+def test_one_arm_is_enough_to_select_the_workload_of_all():
+    Path("log.swf").write_text("; MaxProcs: 4\n1 0 0 10 1" + " -1" * 13 + "\n")
+    plain = LoadedArm(Arm(strategy="spread"))
+    tuned = plain._replace(settings={"cluster-moves": "1"})
+    assert resolve(ExperimentInputs(), [plain], [tuned]).setting.horizon == default_workloads.MOVE_HORIZON
+    queued = LoadedArm(Arm(strategy="spread", queue="easy", cluster="2x4cpu/8GiB"))
+    assert resolve(ExperimentInputs(workload="log.swf"), [plain], [queued]).setting.workload == "log.swf?per=job"
