@@ -160,8 +160,8 @@ def wait_for_remedies(environment: dict[str, str], *checks: str) -> str:
     def has_them() -> bool:
         command = [sys.executable, "-m", "swarmlab", "doctor", "--kube", "-o", "json"]
         output = subprocess.run(command, env=environment, capture_output=True, check=False).stdout
-        findings[:] = (each for each in json.loads(output) if each.get("remedy"))
-        return {each["check"] for each in findings} - {"services", "tasks", "watchdog"} == set(checks)
+        findings[:] = (each for each in json.loads(output) if each.get("remedy") and each["check"] != "watchdog")
+        return {each["check"] for each in findings} - {"services", "tasks"} == set(checks)
 
     wait_until(has_them, lambda: findings, 2)
     remedies = "\n".join(f"  {each['check']}: {each['remedy']}" for each in findings)

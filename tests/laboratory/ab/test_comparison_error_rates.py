@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.experiment import run_metrics, simulate
+from swarmlab.laboratory.experiment import run_metrics, trace_run
 from swarmlab.laboratory.experiment.backends import JobResult, RunJob
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
@@ -90,7 +90,7 @@ class DrawingBackend(CachingBackend):
 @pytest.fixture
 def backend(monkeypatch: pytest.MonkeyPatch) -> DrawingBackend:
     monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 1)
-    monkeypatch.setattr(simulate, "STEPS", 1)
+    monkeypatch.setattr(trace_run, "STEPS", 1)
     return DrawingBackend()
 
 
