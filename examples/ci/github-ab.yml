@@ -4,7 +4,6 @@ name: Scheduling
 on:
   pull_request:
     types: [opened, synchronize, reopened, labeled, unlabeled]
-    paths-ignore: ["**.md"] # helper modules and data files can change decisions, too
 
 permissions:
   contents: read
@@ -22,6 +21,7 @@ jobs:
           candidate: ./mine.py:Mine
           baseline-ref: origin/${{ github.base_ref }}
           inconclusive: warn
+          # requirements: requirements.txt # if mine.py needs other packages
           # The target branch defines the objective and the custom metrics, unless the pull request has this label.
           accept-metrics: ${{ contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
           # Tasks of unequal size that fill the cluster at times. Replace it with your own machines and workload.

@@ -4,7 +4,6 @@ name: Scheduling plugin
 on:
   pull_request:
     types: [opened, synchronize, reopened, labeled, unlabeled]
-    paths-ignore: ["**.md"] # helper modules and data files can change decisions, too
 
 permissions:
   contents: read
@@ -24,6 +23,7 @@ jobs:
           # Without this line, the baseline has no plugin.
           baseline-ref: origin/${{ github.base_ref }}
           inconclusive: warn
+          # requirements: requirements.txt # if mine.py needs other packages
           # The target branch defines the objective and the custom metrics, unless the pull request has this label.
           accept-metrics: ${{ contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
           # Services with uneven usage on nodes that fail and return, so that tasks are placed, and can move.

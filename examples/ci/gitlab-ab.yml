@@ -1,22 +1,24 @@
 # A/B tests the strategy in mine.py against its old version in each merge request. Include this in .gitlab-ci.yml.
-# Set SWARMLAB to the URL for pip: git+https://... of your swarmlab repository, or file:///... of a clone.
 compare-strategy:
   image: python:3.12
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
   variables:
-    GIT_DEPTH: 0 # the baseline is the target branch
+    GIT_DEPTH: 0 # the baseline is a commit of the target branch
+    # The URL of your swarmlab repository, for pip. Set it here, since a fork lacks the variables of its parent project.
+    SWARMLAB: git+https://example.org/OWNER/swarmlab.git
   script:
     - pip install --quiet "swarmlab[plots] @ $SWARMLAB"
-    - git fetch --quiet origin "$CI_MERGE_REQUEST_TARGET_BRANCH_NAME"
+    # The commit that the tested code is based on. Only merged results pipelines have the first variable.
+    - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     # The target branch defines the objective and the custom metrics, unless the merge request has this label.
     - case ",$CI_MERGE_REQUEST_LABELS," in *,swarmlab-accept-metrics,*) accept=--accept-metrics;; esac
     - >-
-      swarmlab ab --baseline ./mine.py:Mine --baseline-ref FETCH_HEAD --allow-new --candidate ./mine.py:Mine
+      swarmlab ab --baseline ./mine.py:Mine --baseline-ref "$base" --allow-new --candidate ./mine.py:Mine
       --cluster 10x8cpu/32GiB --workload poisson:rate=1/s,span=3m,lifetime=exponential:1m,cpu=choice:0.5:1:2
       --gate 'imbalance_cpu <= +20%' --gate 'pending_p99 <= +5' --html report.html --junit report.xml --markdown report.md
       --json report.json $accept || code=$?
-    # Fail if the results have changed, and the target branch declares no objective.
+    # Fail if the target branch cannot judge the change, or a hook has lost its effect.
     - if grep -qs '"unjudged change"' report.json; then exit 1; fi
     - exit "${code:-0}"
   allow_failure:

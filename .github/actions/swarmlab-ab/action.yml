@@ -28,6 +28,9 @@ inputs:
   arguments:
     description: Further arguments of `swarmlab ab`, with shell quoting.
     default: ""
+  requirements:
+    description: A requirements file with the packages that your code needs. The action has its own Python 3.12.
+    default: ""
   name:
     description: Distinguishes the comments if a pull request has several A/B tests.
     default: ""
@@ -67,7 +70,9 @@ runs:
     - name: Install swarmlab
       shell: bash
       run: |
-        "${{ steps.python.outputs.python-path }}" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
+        "${{ steps.python.outputs.python-path }}" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]" ${AB_REQUIREMENTS:+--requirement "$AB_REQUIREMENTS"}
+      env:
+        AB_REQUIREMENTS: ${{ inputs.requirements }}
     - name: Compare
       id: compare
       shell: bash

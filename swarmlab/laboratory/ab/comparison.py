@@ -34,6 +34,7 @@ from swarmlab.laboratory.ab.verdict_rule import (
     is_only_interrupted,
     judge_undone_work,
     list_harms,
+    list_prices,
 )
 from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
@@ -153,6 +154,10 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     #: If it is inconclusive, a sentence with the largest loss that is not ruled out; or empty.
     possible_loss: str = ""
+    #: About how many seeds would decide the metrics or thresholds that are open; 0 if none is.
+    seeds_needed: int = 0
+    #: In a regression test: what had an effect in the old version, and has none in the new one.
+    lost_effects: tuple[str, ...] = ()
     #: For a stack, a manifest or an inventory: how to run the arm that wins. Empty if none does.
     winner_commands: tuple[ClusterCommands, ...] = ()
 
@@ -302,7 +307,7 @@ class _MetricRoles:
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:
         """Return the ruling on the changes of the metrics."""
         by_name = {effect.metric: effect for effect in effects}
-        prices = [effect for effect in effects if effect.role == "price"]
+        prices = list_prices(effects)
         return apply_rule(by_name, self.wanted, prices, [by_name[name] for name in self.side_effects])
 
 
@@ -320,6 +325,19 @@ def _list_general_aims(aims: tuple[ArmAims, ArmAims], usual: str) -> list[str]:
     """Return the aim by which the candidate would be judged without any plugin's aim or measure, if it is general."""
     names = [*aims[1].strategies.values(), usual]
     return [name for name in names if name in GENERAL_AIMS][:1]
+
+
+def _estimate_seeds(effects: Sequence[MetricChange], gates: Sequence[GateResult], ruling: Ruling, count: int) -> int:
+    """All possible losses must be decided, but one proven gain is enough."""
+    if needed := max((gate.seeds_needed for gate in gates), default=0):
+        return needed
+    losses, gains = [], []
+    for effect in effects:
+        if effect.counts and effect.may_be_worse:
+            losses.append(effect.estimate_seeds(count, for_gain=False))
+        elif effect.metric in ruling.open_gains or (effect.counts and effect.verdict == INCONCLUSIVE):
+            gains.append(effect.estimate_seeds(count, for_gain=True))
+    return max(losses) if losses else min(gains, default=0)
 
 
 def compare_arms(
@@ -403,6 +421,7 @@ def compare_arms(
         effects=tuple(effects),
         gates=tuple(gates),
         undone=deciding,
+        seeds_needed=_estimate_seeds(effects, gates, ruling, len(pairs)),
         waits=tuple(
             wait
             for some in (groups[:1], groups[1:])

@@ -14,8 +14,9 @@ from swarmlab.laboratory.ab.intervals import (
     change_interval,
     count_rare,
     difference_interval,
+    estimate_seeds,
     intervals,
-    unseen_range,
+    rare_interval,
 )
 from swarmlab.laboratory.ab.metric_changes import (
     INCONCLUSIVE,
@@ -74,6 +75,8 @@ class GateResult(api.Value, frozen=True, kw_only=True):
     #: Interval of the figure that the gate limits: a share, a difference or a value.
     figure_low: float | None = None
     figure_high: float | None = None
+    #: About how many seeds would decide it, if it is inconclusive.
+    seeds_needed: int = 0
 
     def without_interval(self) -> "GateResult":
         """Return a copy with the mean and the verdict alone."""
@@ -147,7 +150,7 @@ def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float6
     is_rare = gate.of != "value" and count_rare(other - base)
     if is_rare:
         losses = other - base if gate.above else base - other
-        excess = replace(excess, high=excess.high + unseen_range(losses)[1])
+        excess = replace(excess, high=rare_interval(losses, excess).high)
     result = GateResult(
         gate=gate.text,
         verdict="kept" if excess.high <= 0.0 else "failed" if excess.low > 0.0 else INCONCLUSIVE,
@@ -157,6 +160,9 @@ def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float6
         figure_low=finite_or_none(low),
         figure_high=finite_or_none(high),
     )
+    if result.verdict == INCONCLUSIVE:
+        half = (excess.high - excess.low) / 2
+        result = replace(result, seeds_needed=estimate_seeds(len(base), half, abs(excess.mean)))
     return result.without_interval() if is_rare else result
 
 

@@ -9,9 +9,10 @@ Student's t with Bonferroni's correction takes its place.
 import math
 from collections.abc import Sequence
 from functools import cache
-from statistics import stdev
+from statistics import NormalDist, stdev
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -20,6 +21,8 @@ from swarmlab import api
 FLIPS = 5_000
 #: Smallest number of seeds for an interim analysis. With 8, one flip in 128 is as one-sided as the data can be.
 FIRST_LOOK = 8
+#: An interim analysis also needs an error that covers so many of the most one-sided flips. Else its intervals are vast.
+_RESOLVED_FLIPS = 4
 #: Fixed seed of the flips, so that results are reproducible.
 _SEED = 20_260_101
 #: The skewness of few seeds can be a third of the true one, since they seldom include the tail.
@@ -30,6 +33,8 @@ _LARGEST_FACTOR = 100.0
 _ENOUGH_DIFFERING = 50
 #: Rule of three: with 95 % confidence, what no seed of a sample shows occurs at fewer than three in such a sample.
 _UNSEEN_SEEDS = 3
+#: Largest factor by which an estimate exceeds the seeds that it rests on.
+_MOST_GROWTH = 10.0
 
 
 class Interval(api.Value, frozen=True):
@@ -40,14 +45,15 @@ class Interval(api.Value, frozen=True):
     high: float
     #: Half the width, divided by the root of the sum of the squared deviations from the mean.
     factor: float
-    #: Student's quantile at this analysis, for the allowance for skew; 0 where normality is assumed.
-    quantile: float = 0.0
+    #: Its share of the error at this analysis, for the allowance for skew; 0 if it gets none.
+    error: float = 0.0
 
 
-def interim_looks(seeds: int, *, early: bool = True) -> tuple[int, ...]:
+def interim_looks(seeds: int, *, early: bool = True, error: float = 0.05) -> tuple[int, ...]:
     """Return the numbers of seeds at the interim analyses, after about each third, and at the end."""
     thirds = (-(-seeds // 3), -(-2 * seeds // 3)) if early else ()
-    return (*(count for count in thirds if FIRST_LOOK <= count < seeds), seeds)
+    resolved = (count for count in thirds if not needs_normality(count, error * count / seeds / _RESOLVED_FLIPS))
+    return (*(count for count in resolved if FIRST_LOOK <= count < seeds), seeds)
 
 
 def needs_normality(planned: int, error: float) -> bool:
@@ -61,10 +67,17 @@ def count_rare(differences: NDArray[np.float64]) -> int:
     return count if count < min(_ENOUGH_DIFFERING, 0.8 * len(differences)) else 0
 
 
-def unseen_range(differences: NDArray[np.float64]) -> tuple[float, float]:
-    """Return how far down and up the mean of a rare effect moves with a few more seeds like its extreme ones."""
+def rare_interval(differences: NDArray[np.float64], test: Interval) -> Interval:
+    """Return `test` for a rare effect. It includes the mean after a few more seeds like the extreme ones."""
     share = _UNSEEN_SEEDS / len(differences)
-    return share * float(differences.min()), share * float(differences.max())
+    low, high = test.mean + share * float(differences.min()), test.mean + share * float(differences.max())
+    return replace(test, low=min(test.low, low), high=max(test.high, high))
+
+
+def estimate_seeds(count: int, half: float, distance: float) -> int:
+    """Return at about how many seeds an interval shrinks from this half-width to `distance`, in tens."""
+    growth = (half / distance) ** 2 if distance > 0.0 and half < math.inf else 0.0
+    return 10 * math.ceil(count * min(max(growth, 2.0), _MOST_GROWTH) / 10)
 
 
 def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> list[Interval]:
@@ -76,7 +89,7 @@ def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: in
         planned: Planned number of rows.
         error: Probability that any interval at any analysis misses the true value.
     """
-    count, skew_quantile = seen[-1], 0.0
+    count, skew_error = seen[-1], 0.0
     error_of_each = error / max(int(differences.any(axis=0).sum()), 1)
     if needs_normality(planned, error):
         quantile = _student(error_of_each, count - 1) if count > 1 else math.inf
@@ -85,17 +98,16 @@ def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: in
     else:
         critical = _critical(differences, seen, planned, error)
         if count > 2:
-            skew_quantile = _student(error_of_each * (count - max(seen[:-1], default=0)) / planned, count - 1)
+            skew_error = error_of_each * (count - max(seen[:-1], default=0)) / planned
     room = count - critical**2
     # Without room, no statistic can exceed the critical value.
     factor = critical / math.sqrt(count * room) if count > 1 and room > 1e-6 * count else math.inf
     return [
-        _interval(column, factor if column.any() or count < 2 else 0.0, skew_quantile)
-        for column in differences[:count].T
+        _interval(column, factor if column.any() or count < 2 else 0.0, skew_error) for column in differences[:count].T
     ]
 
 
-def _interval(column: NDArray[np.float64], factor: float, quantile: float) -> Interval:
+def _interval(column: NDArray[np.float64], factor: float, error: float) -> Interval:
     mean = float(column.mean())
     spread = float(np.square(column - mean).sum())
     if spread <= 1e-24 * float(np.square(column).sum()):
@@ -103,7 +115,7 @@ def _interval(column: NDArray[np.float64], factor: float, quantile: float) -> In
     half = factor * math.sqrt(spread) if factor < math.inf else math.inf
     if math.isclose(abs(mean), half, rel_tol=1e-7):
         half = abs(mean)  # The statistic equals the critical value, so the interval ends exactly at 0.
-    return Interval(mean, mean - half, mean + half, factor, quantile)
+    return Interval(mean, mean - half, mean + half, factor, error)
 
 
 def _far_quantile(differences: NDArray[np.float64], test: Interval) -> float:
@@ -111,13 +123,15 @@ def _far_quantile(differences: NDArray[np.float64], test: Interval) -> float:
 
     A few congested seeds often make most of an effect. A sample without them has both a small mean and a small
     variance, so a symmetric interval ends too early. The allowance is the first term of the Cornish-Fisher expansion.
+    A rare effect has `rare_interval` instead.
     """
     count, deviations, sign = len(differences), differences - differences.mean(), float(np.sign(differences.mean()))
-    if not test.quantile or deviations.std() <= 1e-12 * abs(differences.mean()):
+    if not test.error or count_rare(differences) or deviations.std() <= 1e-12 * abs(differences.mean()):
         return 0.0
     skewness = sign * float(((deviations / deviations.std(ddof=1)) ** 3).sum()) * count / (count - 1) / (count - 2)
-    allowance = _SKEWNESS_FACTOR * max(skewness, 0.0) * (2 * test.quantile**2 + 1) / (6 * math.sqrt(count))
-    return sign * (test.quantile + allowance)
+    normal = NormalDist().inv_cdf(test.error / 2)
+    allowance = _SKEWNESS_FACTOR * max(skewness, 0.0) * (2 * normal**2 + 1) / (6 * math.sqrt(count))
+    return sign * (_student(test.error, count - 1) + allowance)
 
 
 def difference_interval(differences: NDArray[np.float64], test: Interval) -> tuple[float, float]:

@@ -14,8 +14,9 @@ from swarmlab.laboratory.ab.intervals import (
     change_interval,
     count_rare,
     difference_interval,
+    estimate_seeds,
     intervals,
-    unseen_range,
+    rare_interval,
 )
 from swarmlab.laboratory.experiment.measures import Measure
 
@@ -70,7 +71,9 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
 
     @property
     def may_be_worse(self) -> bool:
-        """The same for a relevant loss."""
+        """The same for a relevant loss. Reports drop the interval of a rare effect, so its seeds tell."""
+        if self.rare_seeds and not self.worse_seeds:
+            return False
         return self._may_reach(is_down=self.better != "lower")
 
     def _may_reach(self, *, is_down: bool) -> bool:
@@ -79,6 +82,12 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
         if is_down:
             return self.low is None or self.low < -self.floor
         return self.high is None or self.high > self.floor
+
+    def estimate_seeds(self, count: int, *, for_gain: bool) -> int:
+        """Return about how many seeds would prove its gain, or else decide its loss. `count` gave its interval."""
+        half = math.inf if self.low is None or self.high is None else (self.high - self.low) / 2
+        needs_proof = for_gain or -self.gain >= self.floor
+        return estimate_seeds(count, half, abs(self.gain) if needs_proof else self.gain + self.floor)
 
     def without_interval(self) -> "MetricChange":
         """Return a copy with the means and the verdict alone."""
@@ -119,9 +128,12 @@ def _effect(
     low, high = difference_interval(other - base, interval)
     interval, scale = replace(interval, low=low, high=high), abs(baseline)
     if rare_seeds := count_rare(other - base):
+        wider = rare_interval(other - base, interval)
         # The test of signs is exact with any number of them, so an interval that excludes 0 still does.
-        below, above = unseen_range(other - base)
-        interval = replace(interval, low=low if low > 0.0 else low + below, high=high if high < 0.0 else high + above)
+        # And a direction that no seed shows is as unlikely as for a metric that never differs.
+        low = low if low > 0.0 else wider.low if (other < base).any() else 0.0
+        high = high if high < 0.0 else wider.high if (other > base).any() else 0.0
+        interval = replace(interval, low=low, high=high)
     least = max(floor * scale, measure.floor)
     return MetricChange(
         metric=measure.name,

@@ -3,7 +3,8 @@
 The baseline's commit supplies the objective and the custom metrics. Where it cannot, no gain counts.
 """
 
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -12,12 +13,15 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.experiment.measures import VIOLATIONS
-from swarmlab.laboratory.experiment.runs import Arm
+from swarmlab.laboratory.experiment.runs import Arm, RunResult
+from swarmlab.laboratory.traces.notes import NoteCode
 
 #: Value of `Comparison.basis`: the results have changed, and the baseline has nothing by which to judge that.
 UNJUDGED = "unjudged change"
 #: Metrics that an arm's own cost function or affinity terms define.
 _OF_OWN_RULES = ("goal_cost", "broken_affinity", VIOLATIONS)
+#: Metrics that count actions, whichever hook or method takes them.
+_ACTIONS = ("moves", "preemptions", "resizes", "boots")
 _ACCEPT = "--accept-metrics (in CI, the label swarmlab-accept-metrics)"
 
 
@@ -34,6 +38,34 @@ def list_changed_metrics(runs: RunPairs, stateful: Collection[str]) -> list[str]
     old, new = (run.aims for run in runs[0])
     has_new_aim = old and new and (old.plugins, [*old.strategies.values()]) != (new.plugins, [*new.strategies.values()])
     return [*(["the objective"] if has_new_aim else []), *sorted(names.difference(stateful))]
+
+
+def count_effective(runs: Iterable[RunResult]) -> Counter[tuple[str, str]]:
+    """Return {(plugin, hook): the number of runs in which it has had an effect}."""
+    return Counter(hook for run in runs if run.reasons for hook in run.reasons.effective_hooks or ())
+
+
+def list_lost_effects(runs: RunPairs) -> list[str]:
+    """Return a clause for each hook, or else each kind of action, that some old run has, and no new one."""
+    old, new = zip(*runs, strict=True)
+    if not new[0].reasons or new[0].reasons.effective_hooks is None:
+        return []
+    if dead := sorted(count_effective(old).keys() - count_effective(new).keys()):
+        return [f"{hook} of {plugin} no longer has an effect" for plugin, hook in dead]
+    before, after = ({name for name in _ACTIONS for run in arm if run.metrics.get(name)} for arm in (old, new))
+    return [f"there are no {name} any more" for name in sorted(before - after)]
+
+
+def _describe_rare_hooks(runs: RunPairs) -> Iterator[str]:
+    """Yield a request for a scenario for each hook of the old version that acts at fewer than half of the seeds."""
+    counts = count_effective(old for old, _ in runs)
+    idle = {(note.plugin, note.hook) for old, _ in runs for note in old.coded_notes if note.code == NoteCode.IDLE_HOOK}
+    for plugin, hook in sorted(idle | counts.keys()):
+        if 2 * counts[plugin, hook] < len(runs):
+            yield (
+                f"In the old version, {hook} of {plugin} acts at {counts[plugin, hook]} of {len(runs)} seeds, so a "
+                "regression can go unnoticed. Pass a scenario in which it acts, as --workload FILE.yml."
+            )
 
 
 def judge_version(
@@ -71,7 +103,12 @@ def judge_version(
     losses = [one.metric for one in comparison.judged if one.verdict == WORSE and one.metric in stateful]
     if losses and not is_accepted:
         warnings.append(f"Each version computes {join_texts(losses)} for itself. For a new definition, add {_ACCEPT}.")
-    comparison = replace(comparison, warnings=(*warnings, *comparison.warnings))
+    lost = [] if is_accepted or comparison.identical else list_lost_effects(runs)
+    if lost and comparison.verdict != WORSE:
+        reason = join_texts(lost)
+        warnings.append(f"If it is intended that {reason}, add {_ACCEPT}.")
+    warnings += _describe_rare_hooks(runs)
+    comparison = replace(comparison, warnings=(*warnings, *comparison.warnings), lost_effects=tuple(lost))
     if not reason or comparison.verdict == WORSE:
         return comparison
     return comparison.without_gains().with_verdict(INCONCLUSIVE, reason, UNJUDGED)

@@ -36,7 +36,9 @@ def verdict_sentence(
     """
     if not comparison.effects:
         return f"{comparison.candidate} cannot be compared with {baseline}: no seed has results of both."
-    more = "windows or a longer trace" if has_windows else "seeds"
+    more = f"More seeds can decide; try --seeds {comparison.seeds_needed}"
+    if has_windows:
+        more = "More windows or a longer trace can decide"
     describe = _undone_sentences if comparison.undone else _gate_sentences if comparison.gates else _metric_sentences
     first, *others = describe(comparison, f"{baseline} on this trace" if same_tasks else baseline, more)
     first += _describe_price(comparison) + _describe_caveats(comparison)
@@ -53,7 +55,7 @@ def _describe_price(comparison: Comparison) -> str:
     moves = next((effect for effect in comparison.effects if effect.metric == "moves"), None)
     if moves is None or not moves.difference or moves in _select_changes(_list_first_changes(comparison)):
         return ""
-    new, old = format_amount(moves.candidate), format_amount(moves.baseline)
+    new, old = format_apart(moves.candidate, moves.baseline)
     noun = "move" if new == "1" else "moves"
     return f", {'at the cost of' if moves.difference > 0 else 'with'} {new} {noun} instead of {old}"
 
@@ -182,7 +184,7 @@ def _undone_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     verdict, change = _describe_verdict(comparison, baseline), describe_change(effect)
     if comparison.verdict == WORSE:
         return [f"{verdict}, because it leaves more work unfinished: {change}"]
-    return [f"{verdict}, because it may leave more work unfinished: {change}", f"More {more} are needed"]
+    return [f"{verdict}, because it may leave more work unfinished: {change}", more]
 
 
 def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -195,25 +197,30 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
         if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
             return [
                 f"{name} is not worse than {baseline}, and may be better: {join_texts(maybe)}",
-                f"More {more} can decide",
+                more,
             ]
         if comparison.caveats:
             return [f"{name} equals {baseline} in the judged metrics"]
         return [f"{name} is as good as {baseline}: no judged metric differs by an amount that matters"]
     reasons = [effect for effect in judged if effect.verdict == comparison.verdict]
     if comparison.verdict == INCONCLUSIVE:
-        names = ", ".join(effect.metric for effect in reasons) or "the judged metrics"
-        if reasons and all(effect.rare_seeds for effect in reasons):
-            names += (
-                f", since only {max(effect.rare_seeds for effect in reasons)} of {comparison.seeds} showed a difference"
-            )
-        verdict, needed = _describe_verdict(comparison, baseline), f"{more} are needed for {names}"
+        verdict, doubt = _describe_verdict(comparison, baseline), _describe_doubt(comparison)
         if gain := _describe_gain_so_far(comparison):
-            return [f"{verdict}: {gain}", f"More {needed}"]
-        return [f"{verdict}: more {needed}"]
+            return [f"{verdict}: {gain}", f"But {doubt}", more]
+        return [f"{verdict}: {doubt}", more]
     first = f"{_describe_verdict(comparison, baseline)}: {_describe_changes(reasons)}"
     gains = [effect for effect in judged if effect.verdict == BETTER]
     return [first, f"But {_describe_changes(gains)}"] if comparison.verdict == WORSE and gains else [first]
+
+
+def _describe_doubt(comparison: Comparison) -> str:
+    """Return a clause with the metrics whose loss is not ruled out."""
+    doubts = [effect for effect in comparison.judged if effect.may_be_worse]
+    names = _list_some([describe_metric(effect.metric, is_own=effect.is_own) for effect in doubts])
+    text = f"a loss in {names or 'the judged metrics'} is not ruled out"
+    if doubts and all(effect.rare_seeds for effect in doubts):
+        text += f", since only {max(effect.rare_seeds for effect in doubts)} of {comparison.seeds} runs differ"
+    return text
 
 
 def _list_gains(effects: Sequence[MetricChange]) -> list[MetricChange]:
@@ -234,9 +241,10 @@ def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> li
     losses = _describe_changes([effect for effect in effects if effect.verdict == WORSE])
     if comparison.basis == TRADE_OFF:
         gains = _describe_changes([effect for effect in effects if effect.verdict == BETTER])
-        return [f"{verdict}: {gains}, but {losses}", "Choose with --metric which of them decides"]
+        first = f"{comparison.candidate} is a trade-off against {baseline}: {gains}, but {losses}"
+        return [first, "Choose with --metric which of them decides"]
     gain = _describe_gain_so_far(comparison) or f"it may be better in {join_texts(comparison.open_gains)}"
-    return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), f"More {more} are needed"]
+    return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), more]
 
 
 def _describe_possible_gain(effect: MetricChange) -> str:
@@ -252,6 +260,7 @@ def describe_possible_loss(comparison: Comparison) -> str:
     effects = [one for one in comparison.judged if one.may_be_worse or one.verdict == WORSE]
     if comparison.gates:
         effects = [one.effect for one in comparison.gate_figures if one.verdict == INCONCLUSIVE]
+    effects = [one for one in effects if _includes_loss(one)]
     if comparison.verdict != INCONCLUSIVE or not effects:
         return ""
     ends = [
@@ -260,12 +269,23 @@ def describe_possible_loss(comparison: Comparison) -> str:
     effect, share, amount = max(ends, key=lambda end: (end[2] is not None, math.inf if end[1] is None else abs(end[1])))
     name, info = describe_metric(effect.metric, is_own=effect.is_own), metric_info(effect.metric, is_own=effect.is_own)
     if amount is None:
-        return f"Too few seeds differ to bound the loss; so far, {describe_change(effect)}."
+        return f"Too few seeds differ to bound the loss: {name} is worse at {effect.worse_seeds} of {comparison.seeds}."
     unit = " percentage points" if info.unit == " %" else info.unit
     size = f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{unit}"
     unbounded = [describe_metric(one.metric, is_own=one.is_own) for one, _, end in ends if end is None]
-    rest = f" Too few seeds differ to bound {join_texts(unbounded)}." if unbounded else ""
+    rest = f" Too few seeds differ to bound {_list_some(unbounded)}." if unbounded else ""
     return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"
+
+
+def _includes_loss(effect: MetricChange) -> bool:
+    if effect.low is None or effect.high is None:
+        return bool(effect.worse_seeds)
+    return effect.high > 0.0 if effect.better == "lower" else effect.low < 0.0
+
+
+def _list_some(names: Sequence[str]) -> str:
+    rest = names[_METRICS:]
+    return join_texts([*names[:_METRICS], f"{len(rest)} more"] if rest else names)
 
 
 def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -279,7 +299,7 @@ def _gate_sentences(comparison: Comparison, baseline: str, more: str) -> list[st
     if comparison.verdict == WORSE:
         return [f"{name} fails {join_texts(limits)} against {baseline}: {changes}"]
     unclear = f"It is unclear whether {name} passes {join_texts(limits)} against {baseline}: {changes}"
-    return [unclear, f"More {more} are needed"]
+    return [unclear, more]
 
 
 def _describe_changes(effects: Sequence[MetricChange]) -> str:
@@ -301,8 +321,16 @@ def _order_by_change(effect: MetricChange) -> float:
 def describe_change(effect: MetricChange) -> str:
     """Return the change of a metric in words, such as `move count is 12 instead of 3`."""
     info = metric_info(effect.metric, is_own=effect.is_own)
-    new, old = (format_amount(info.factor * value) for value in (effect.candidate, effect.baseline))
-    return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} instead of {old}{info.unit}"
+    new, old = format_apart(info.factor * effect.candidate, info.factor * effect.baseline)
+    contrast = "in both arms" if new == old else f"instead of {old}{info.unit}"
+    return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} {contrast}"
+
+
+def format_apart(new: float, old: float) -> tuple[str, str]:
+    """Return `format_amount` of both, with as many more digits as it takes to show that they differ."""
+    usual = format_amount(new), format_amount(old)
+    finer = ((f"{new:,.{digits}f}", f"{old:,.{digits}f}") for digits in range(1, 10))
+    return next((pair for pair in (usual, *finer) if pair[0] != pair[1]), usual)
 
 
 def format_amount(value: float) -> str:

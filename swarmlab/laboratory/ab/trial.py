@@ -11,11 +11,10 @@ from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, compare_arms, require_direction
-from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
 from swarmlab.laboratory.ab.missing_values import describe_stateful, find_stateful, judge_missing_values
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
-from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version, judge_version
+from swarmlab.laboratory.ab.regression import UNJUDGED, count_effective, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
     RunWaits,
@@ -118,7 +117,7 @@ class Trial:
 
         backend.on_progress = show_progress
         try:
-            for count in interim_looks(plan.seeds, early=plan.early):
+            for count in plan.analyses:
                 for job, result in self._run_seeds(range(plan.first_seed, plan.first_seed + count), backend):
                     self._check(job.arm, result)
                     for baseline, finder in self._differences.items():
@@ -168,6 +167,8 @@ class Trial:
         """
         if comparison.verdict in (BETTER, WORSE) and comparison.basis != BY_PRICE:
             return True
+        if comparison.lost_effects:
+            return False  # It may act at a later seed.
         if comparison.basis == UNJUDGED or (comparison.verdict == SAME and comparison.cannot_differ):
             return True
         return not comparison.seeds or bool(self._chance(comparison.baseline, comparison.candidate))
@@ -268,8 +269,11 @@ class Trial:
         """Return the notes of each arm's first run. Those of other seeds are similar."""
         merged: dict[tuple[int, str], Note] = {}
         for arm in self.plan.arms:
+            effective = count_effective(self.outcomes(arm.name).values())
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 for note in run.coded_notes:
+                    if (note.plugin, note.hook) in effective:
+                        continue  # It is idle only at some seeds.
                     others = merged.get((seed, note.text), note).arms
                     merged[seed, note.text] = replace(note, seed=seed, arms=(*others, arm.label))
         notes = []

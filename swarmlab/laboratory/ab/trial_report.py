@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.ab.comparison import Comparison, ComparisonRules
+from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
 )
@@ -68,6 +69,11 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     @property
     def candidates(self) -> tuple[Arm, ...]:
         return self.arms[self.baseline_count :]
+
+    @property
+    def analyses(self) -> tuple[int, ...]:
+        """The numbers of seeds after which the verdict is computed."""
+        return interim_looks(self.seeds, early=self.early, error=(1.0 - self.rules.confidence) / self.pair_count)
 
     @property
     def pair_count(self) -> int:

@@ -62,6 +62,13 @@ def is_only_interrupted(effects: Sequence[MetricChange]) -> bool:
     return pays and all(effect.difference < effect.floor for effect in waits)
 
 
+def list_prices(effects: Sequence[MetricChange]) -> list[MetricChange]:
+    """Return the disruption that may decide. Chance chooses the tasks that a failure hits, so that is no doubt."""
+    preempts = any(effect.metric == "preemptions" and effect.worse_seeds for effect in effects)
+    prices = [effect for effect in effects if effect.role == "price"]
+    return [one for one in prices if preempts or (one.metric, one.verdict) != ("restarts", INCONCLUSIVE)]
+
+
 def apply_rule(
     effects: Mapping[str, MetricChange],
     wanted: Sequence[AimLevels],
@@ -142,8 +149,6 @@ def _combine(effects: Sequence[MetricChange]) -> Ruling:
     if gains:
         return Ruling(BETTER, parts[0], effects)
     maybe = _with_verdict(effects, INCONCLUSIVE)
-    if any(effect.rare_seeds for effect in maybe):  # A few gains rule out no loss.
-        return rule_inconclusive(_list(maybe), effects)
     return Ruling(SAME, f"not worse; may be better: {_list(maybe)}" if maybe else "no relevant difference", effects)
 
 

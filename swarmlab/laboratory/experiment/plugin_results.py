@@ -42,7 +42,8 @@ def with_plugin_results(
     measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
     if result.reasons is not None:
         added = tuple(name for name in measured if name not in result.metrics)
-        result = replace(result, reasons=replace(result.reasons, plugin_metrics=added))
+        hooks = tuple(host.plugin_notes.list_effective())
+        result = replace(result, reasons=replace(result.reasons, plugin_metrics=added, effective_hooks=hooks))
     result = replace(result, metrics=measured, job_models=_hash_job_models(result.run, host))
     return metrics.with_measures(result.with_notes(before=list_plugin_notes(host)))
 

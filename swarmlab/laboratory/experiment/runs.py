@@ -240,6 +240,8 @@ class RunReasons(api.Value, frozen=True):
     unobserved_measures: tuple[str, ...] = ()
     #: The metrics that `swarmlab_metrics` has added.
     plugin_metrics: tuple[str, ...] = ()
+    #: (plugin, hook) of the user's hooks that have had an effect; None in results from before 0.9.0.
+    effective_hooks: tuple[tuple[str, str], ...] | None = None
 
 
 class JobClassResult(NamedTuple):

@@ -16,6 +16,7 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WO
 from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
+from swarmlab.laboratory.ab.verdict_rule import TRADE_OFF
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
@@ -153,11 +154,14 @@ def _write_headline(report: TrialReport) -> list[str]:
         if one.aim is not None:
             for name in one.aim.names:
                 by_objective.setdefault(name, []).append(one)
+    trades = [
+        f"{one.candidate} is a trade-off against {one.baseline}." for one in comparisons if one.basis == TRADE_OFF
+    ]
     if report.plan.baseline_count > 1:
-        return [_name_best(name, rivals, "all baselines") for name, rivals in by_objective.items()] + baseline_lines(
-            report
-        )
+        best = [_name_best(name, rivals, "all baselines") for name, rivals in by_objective.items()]
+        return best + trades + baseline_lines(report)
     lines = [_name_best(name, rivals, report.plan.arms[0].name) for name, rivals in by_objective.items()]
+    lines += trades
     if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
         lines.append(f"Worse than {report.plan.arms[0].name}: {join_texts(losers)}.")
     gated = (SAME, "Passed the thresholds"), (WORSE, "Failed"), (INCONCLUSIVE, "Inconclusive")

@@ -10,7 +10,7 @@ from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands, Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
-from swarmlab.laboratory.ab.intervals import interim_looks, needs_normality
+from swarmlab.laboratory.ab.intervals import needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
@@ -283,7 +283,7 @@ def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
             f"others. More {word} need no such assumption."
         )
     else:
-        early = " They allow for stopping early." if len(interim_looks(plan.seeds, early=plan.early)) > 1 else ""
+        early = " They allow for stopping early." if len(plan.analyses) > 1 else ""
         which = "the other" if rare else "all"
         yield f"The intervals of {which} judged metrics hold together with {sure} confidence.{early}"
 

@@ -322,7 +322,7 @@ class HookCalls:
             result = self.caller.call(
                 call, one.plugin, hook, None, arguments=arguments, is_last=one.is_last, scope=scope
             )
-            if is_own and view is not None:
+            if is_own:
                 self.plugin_notes.on_result(hook, one, result, group, view)
             if result is not None:
                 yield one.plugin, result

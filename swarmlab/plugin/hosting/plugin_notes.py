@@ -37,6 +37,8 @@ _IDLE = {
         "task.service is an id, and view.services[task.service].name its name",
     ),
 }
+#: Further hooks that decide. Any result is an effect, and none is worth no note.
+_UNNOTED = ("swarmlab_limit", "swarmlab_gang")
 
 
 class PluginNote(NamedTuple):
@@ -118,9 +120,13 @@ class PluginNotes:
             and (kind != "service" or ("kind of task", name) not in self._known)
         ]
 
-    def on_result(self, hook: str, function: HookFunction, result: Any, group: Group | None, view: ClusterView) -> None:
+    def on_result(
+        self, hook: str, function: HookFunction, result: Any, group: Group | None, view: ClusterView | None
+    ) -> None:
         """Examine the validated result of a call."""
-        if hook not in _IDLE:
+        if hook in _UNNOTED and result:
+            self._notes[function.plugin][hook] = ""
+        if view is None or hook not in _IDLE:
             return
         notes, ready = self._notes[function.plugin], view.nodes.ready
         if group and not group.service:
@@ -150,6 +156,11 @@ class PluginNotes:
     def has_effect(self, plugin: str, hook: str) -> bool:
         """Return whether a result of the hook has had an effect."""
         return self._notes[plugin].get(hook) == ""
+
+    def list_effective(self) -> list[tuple[str, str]]:
+        """Return each plugin and hook for which `has_effect` holds."""
+        hooks = *_IDLE, *_UNNOTED
+        return [(plugin, hook) for plugin in sorted(self._notes) for hook in hooks if self.has_effect(plugin, hook)]
 
     def _examine_tie(self, plugin: str, term: Term) -> None:
         self._ties[plugin].add((term.owner, term.service))

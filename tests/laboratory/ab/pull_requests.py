@@ -16,6 +16,32 @@ events: [{at: 5s, deploy: {web: {replicas: 6, cpus: 0.5}}}]
 until: 1m
 """
 CHURN = "poisson:rate=1/s,tasks=40,services=4,lifetime=exponential:20s | machines:6x8cpu/32GiB"
+# Hooks that act at only some seeds.
+RETIRING = """
+description: One of ten nodes is retired.
+nodes: [{name: w, count: 10}]
+services: {web: {replicas: 2, cpus: 1}}
+events: [{at: 10s, label: {w2: {retire: "yes"}}}]
+until: 1m
+"""
+RETIRE = """
+aim = "spread"
+@hookimpl
+def swarmlab_rebalance(cluster):
+    for task in cluster.movable_tasks:
+        if task.node.labels.get("retire") == "yes" and task.targets:
+            return task.move_to(task.targets[0])
+"""
+SIZES = "services:count=2,replicas=2,cpu=choice:1:1:1:1:1:1:2:3 | machines:3x8cpu/32GiB+2x9cpu/32GiB"
+SELDOM = """
+aim = "spread"
+@hookimpl
+def swarmlab_filter(task, node):
+    return task.cpus < 3 or node.cpus > 8
+@hookimpl
+def swarmlab_score(task, node):
+    return task.cpus == 2 and node.cpus > 8
+"""
 
 #: {name: (its files, its workload)}. Without a workload, that of the CI template runs.
 REPOSITORIES = {
@@ -126,6 +152,8 @@ def swarmlab_measure(cluster):
         },
         "load.yml",
     ),
+    "retire": ({"load.yml": RETIRING, "mine.py": HEAD + RETIRE}, "load.yml"),
+    "seldom": ({"mine.py": HEAD + SELDOM}, SIZES),
     "aimless": (
         {
             "load.yml": SHOP,
@@ -165,8 +193,14 @@ REGRESSIONS = [
     ("apart", '= "web", "api"', '= "web", "apis"'),
     ("apart", "return apart", "apart"),
     ("aimless", '!= "web"', '!= "www"'),
+    ("retire", "return task.move_to", "task.move_to"),
+    ("retire", '== "yes"', '== "true"'),
+    ("retire", "@hookimpl\n", "@hookimpl\ndef swarmlab_observe(): pass\n"),
+    ("seldom", "task.cpus < 3", "task.cpus <= 3"),
+    ("seldom", "task.cpus == 2", "task.cpus == 20"),
 ]
 REFACTORINGS = [
+    ("retire", "targets[0]", "targets[-1]"),
     ("refill", "in cluster.services:", "in sorted(cluster.services, key=lambda each: each.name):"),
     ("refill", "in task.targets:", "in sorted(task.targets, key=lambda each: each.name):"),
     ("pack", "-node.free_cpus", "1 - node.free_cpus / node.cpus"),

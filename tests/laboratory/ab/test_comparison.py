@@ -82,7 +82,7 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
     gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
     assert (
         verdict_sentence(found, "old") == f"new is not worse than old, and may be better: {gain}, "
-        "with 100 moves instead of 102. More seeds can decide."
+        "with 100 moves instead of 102. More seeds can decide; try --seeds 40."
     )
     assert verdict_sentence(found, "old", has_windows=True).endswith("More windows or a longer trace can decide.")
     assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
@@ -324,7 +324,9 @@ def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> 
     [
         ([0.1, -0.2], "same", "kept"),
         ([12], "inconclusive", "inconclusive"),
-        ([-40, -9, -70], "inconclusive", "kept"),
+        ([7], "same", "kept"),
+        ([-40, -9, -70], "same", "kept"),
+        ([-40, 70], "inconclusive", "inconclusive"),
         ([30, 25, 40, 35, 20, 50, 45, 30, 30], "worse", "failed"),
     ],
 )

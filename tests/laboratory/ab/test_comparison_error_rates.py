@@ -136,3 +136,18 @@ def test_a_known_mover_gets_no_opposite_verdict(effect: str, wrong: str) -> None
     pairs = run_pairs(UNEVEN, CachingBackend(), 4, plugin=MOVERS[effect])
     found = calibrate_mover(pairs, seeds=10, comparisons=10)
     assert (found.moves > 0, found.overload_change < 0, getattr(found, wrong)) == (True, effect == "gain", 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("harm", "noise"), [(12, 0), (50, 0), (50, 0.002)])
+def test_harm_at_one_seed_in_ten_passes_only_if_no_seed_shows_it(harm: float, noise: float) -> None:
+    """That is so in 4.2 % of all tests with 30 seeds. The minimum effect is about 1."""
+
+    def is_harmed(seed: int) -> bool:
+        return Random(seed).random() < 0.1
+
+    backend = SyntheticBackend(lambda seed, old: old | {METRICS[0]: old[METRICS[0]] + harm * is_harmed(seed)}, noise)
+    firsts = range(0, 400 * 30, 30)
+    passed = [one for one in firsts if Trial(a_plan(first_seed=one)).run(backend).verdict in ("same", "better")]
+    print("passed, of 400:", len(passed))
+    assert not [first for first in passed if any(map(is_harmed, range(first, first + 30)))]

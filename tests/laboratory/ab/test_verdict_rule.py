@@ -157,8 +157,8 @@ def test_a_small_gain_in_balance_counts_only_for_moves_or_by_name(moves, rules, 
 def test_a_gain_is_named_while_harm_is_undecided():
     found = compare({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 2.0)
     assert verdict_sentence(found, "old").endswith(
-        "is 21.8 % instead of 43.5 %, at the cost of 2 moves instead of 0. More seeds are needed for "
-        "pending_seconds_p99."
+        "is 21.8 % instead of 43.5 %, at the cost of 2 moves instead of 0. But a loss in p99 pending time is not "
+        "ruled out. More seeds can decide; try --seeds 60."
     )
 
 
@@ -229,7 +229,7 @@ def test_the_first_sentence_names_the_gain_beside_the_price():
     )
     assert verdict_sentence(compare({"imbalance_cpu": "perhaps down"}, 4.1), "old") == (
         f"It is unclear whether new is better or worse than old: {gain} 32.9 % instead of 43.5 %, which is not "
-        "statistically significant, at the cost of 4.1 moves instead of 0. More seeds are needed."
+        "statistically significant, at the cost of 4.1 moves instead of 0. More seeds can decide; try --seeds 50."
     )
 
 

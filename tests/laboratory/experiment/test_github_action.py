@@ -280,7 +280,10 @@ def test_action_and_examples_match_the_command(step: ModuleType, tmp_path: Path,
     """The script gets each input, and the commands of the examples are valid."""
     action = yaml.safe_load((ACTION / "action.yml").read_text())
     [compare] = [each for each in action["runs"]["steps"] if each.get("id") == "compare"]
-    assert {f"AB_{name.upper().replace('-', '_')}" for name in action["inputs"]} == set(compare["env"])
+    assert {f"AB_{name.upper().replace('-', '_')}" for name in action["inputs"]} == {
+        *compare["env"],
+        *action["runs"]["steps"][1]["env"],
+    }
     assert step.MARKER == markdown.MARKER
     inputs = read_inputs(f"github-{kind}.yml")
     assert set(inputs) <= set(compare["env"])

@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.experiment import run_metrics, usage_meter
-from swarmlab.laboratory.experiment.default_workloads import BATCH_WORKLOAD
+from swarmlab.laboratory.experiment.default_workloads import BATCH_WORKLOAD, MIXED_WORKLOAD, MOVE_WORKLOAD
 from swarmlab.laboratory.experiment.measures import find_metric
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
@@ -288,3 +288,12 @@ def test_a_comparison_ends_early_if_nothing_can_differ():
 @pytest.mark.usefixtures("needs_solver")
 def test_a_strategy_for_batches_gets_a_batch_by_default():
     assert BATCH_WORKLOAD in run_command(["ab", "--candidate", "optimal", "--seeds", "1", "--jobs", "1"]).out
+
+
+@pytest.mark.usefixtures("needs_solver")
+@pytest.mark.parametrize(
+    ("names", "workload"), [("optimal rebalance", MIXED_WORKLOAD), ("optimal-moves", MOVE_WORKLOAD)]
+)
+def test_a_planner_beside_a_rebalancer_gets_a_workload_for_both(names, workload):
+    candidates = [f"--candidate={name}" for name in names.split()]
+    assert workload in run_command(["ab", *candidates, "--seeds=1", "--jobs=1", "--horizon=1m", "-ojson"]).out
