@@ -10,6 +10,7 @@ import secrets
 import sys
 from collections.abc import Iterable, Iterator, Mapping, MappingView
 from functools import cached_property
+from importlib.util import resolve_name
 from types import CodeType, GetSetDescriptorType, MappingProxyType
 
 import numpy as np
@@ -20,6 +21,7 @@ from swarmlab.plugin.hosting.frozen_code import is_library, list_imported_module
 from swarmlab.plugin.hosting.loading import SHIPPED
 
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
+_IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
 #: Members that Python adds to a class or module, some of them at its first use.
 _ADDED = frozenset(
     {"__builtins__", "__loader__", "__spec__", "__slotnames__", "__annotations__", "__firstlineno__", "_abc_impl"}
@@ -49,13 +51,14 @@ def hash_object(given: object) -> str:
 
 def _list_parts(one: object) -> Iterable[object]:
     if isinstance(one, CodeType):
-        return one.co_code, one.co_consts, one.co_names, one.co_varnames, list(_read_imports(one))
+        return one.co_code, one.co_consts, one.co_names, one.co_varnames
     if inspect.isfunction(one):
         closure = inspect.getclosurevars(one).nonlocals
         if _is_installed(str(one.__globals__.get("__name__"))):  # It may wrap a function of the user.
             return one.__module__, one.__qualname__, closure
         named = [one.__globals__.get(name) for name in list_code_names(one.__code__)]
-        return one.__code__, named, closure, one.__defaults__, one.__kwdefaults__, vars(one)
+        imported = list(_read_imports(one.__code__, one.__globals__.get("__package__")))
+        return one.__code__, named, imported, closure, one.__defaults__, one.__kwdefaults__, vars(one)
     if inspect.ismodule(one):
         return [one.__name__] if _is_installed(one.__name__) else _list_members(one)
     if inspect.isclass(one):
@@ -73,18 +76,31 @@ def list_edited_modules(sources: Mapping[str, bytes]) -> list[object]:
     return [sys.modules[name] for name, file in files.items() if file in sources and has_changed_since_import(file)]
 
 
-def _read_imports(code: CodeType) -> Iterator[object]:
-    """Yield the user's code that the import statements in a function reach."""
-    module = ""
-    for instruction in dis.get_instructions(code):
-        if instruction.opname == "IMPORT_NAME":
-            module = name = instruction.argval
-        elif instruction.opname == "IMPORT_FROM":
-            name = f"{module}.{instruction.argval}"
-        else:
-            continue
-        if module and (sources := read_module_code(name)):
+def _read_imports(code: CodeType, package: str | None) -> Iterator[object]:
+    """Yield the user's code that the imports in a function of this package reach."""
+    if _IMPORT_FUNCTIONS.intersection(code.co_names):
+        yield _prevent_reuse("dynamic import")
+    for name in _list_imported_names(code):
+        try:
+            sources = read_module_code(resolve_name(name, package))
+        except (ImportError, SyntaxError):  # There is no such package, or its name is no identifier.
+            sources = {}
+        if sources:
             yield list(sources.values()), list_edited_modules(sources)
+        elif name.startswith("."):
+            yield _prevent_reuse("relative import outside an importable package")
+    for inner in filter(inspect.iscode, code.co_consts):
+        yield from _read_imports(inner, package)
+
+
+def _list_imported_names(code: CodeType) -> Iterator[str]:
+    """Yield the names in the import statements of a function. Relative ones begin with their dots."""
+    instructions = [one for one in dis.get_instructions(code) if one.opname != "EXTENDED_ARG"]
+    for index, instruction in enumerate(instructions):
+        if instruction.opname == "IMPORT_NAME":
+            level, members = instructions[index - 2].argval, instructions[index - 1].argval
+            for member in members or [""]:
+                yield "." * level + f"{instruction.argval}.{member}".strip(".")
 
 
 def _list_values(one: object) -> Iterable[object]:
@@ -105,8 +121,13 @@ def _list_values(one: object) -> Iterable[object]:
     except Exception:  # Each type has its own error.
         if isinstance(one, io.IOBase | GetSetDescriptorType) or type(one).__module__ == "_thread":
             return ()  # A lock or descriptor has no value, and no key covers the content of a file.
-        logging.getLogger(__name__).warning("Runs that use a %s cannot be resumed", type(one).__name__)
-        return [secrets.token_hex()]
+        return [_prevent_reuse(type(one).__name__)]
+
+
+def _prevent_reuse(reason: str) -> str:
+    """Warn, and return a value that no other hash includes."""
+    logging.getLogger(__name__).warning("Runs that use a %s cannot be resumed", reason)
+    return secrets.token_hex()
 
 
 def _list_members(one: object) -> list[object]:

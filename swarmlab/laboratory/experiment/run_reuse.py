@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.run_keys import is_installation_unchanged, is_self_contained, to_key
@@ -48,10 +49,12 @@ class ReusingBackend(Backend[R]):
         self._kind, self._settings, self._executor, self._is_cacheable = kind, settings, executor, is_cacheable
         self._cache = open_cache(settings.say) if settings.uses_cache else None
         self._own = RunStore(settings.directory / OWN_STORE, settings.say) if settings.directory else None
-        # The code of an earlier experiment may have read other data.
-        if self._own and not settings.resumes and (backup := self._own.set_aside()):
-            settings.say(f"Starting over without --resume. The earlier runs have moved from {OWN_STORE} to {backup}")
         self._backend = create_backend()
+        try:
+            self._set_earlier_runs_aside()
+        except api.StateError:
+            self._backend.close()
+            raise
         #: Numbers of runs so far.
         self.reused = self._requested = 0
 
@@ -77,6 +80,12 @@ class ReusingBackend(Backend[R]):
             self._cache.trim()
         if self.reused or self._settings.resumes:
             self._settings.say(f"Reused {self.reused} of {count_of(self._requested, 'run')}.")
+
+    def _set_earlier_runs_aside(self) -> None:
+        # The code of an earlier experiment may have read other data.
+        settings = self._settings
+        if self._own and not settings.resumes and (backup := self._own.set_aside()):
+            settings.say(f"Starting over without --resume. The earlier runs have moved from {OWN_STORE} to {backup}")
 
     def _check_installation(self) -> None:
         if (self._cache or self._own) and not is_installation_unchanged():

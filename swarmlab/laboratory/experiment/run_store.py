@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import shutil
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
@@ -83,13 +82,15 @@ class RunStore:
         self._written = 0
 
     def set_aside(self) -> Path | None:
-        """Rename the directory, replacing one that was set aside earlier. Return its new path, if it has existed."""
+        """Give the directory an unused name. Return its new path, if it has existed."""
         if not self._directory.is_dir():
             return None
         backup = self._directory.with_name(f"{self._directory.name}.old")
+        number = 1
+        while backup.exists():
+            number += 1
+            backup = self._directory.with_name(f"{self._directory.name}.old.{number}")
         try:
-            if backup.exists():
-                shutil.rmtree(backup)
             return self._directory.rename(backup)
         except OSError as error:  # A later experiment would take its runs for those of this one.
             raise api.StateError(f"{self._directory} cannot be renamed to {backup}: {error.strerror}") from error

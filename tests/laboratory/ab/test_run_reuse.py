@@ -131,6 +131,31 @@ def test_which_store_serves_which_run(monkeypatch):
     assert [count(), count(**resumed)] == [0, 0]
 
 
+def test_starting_over_never_deletes_earlier_runs():
+    def refuse():
+        raise api.Unsupported("no backend")
+
+    settings = ReuseSettings(print, directory=Path("out"))
+    for key in "abc":
+        RunStore(Path("out/.runs"), pytest.fail).save(key, "result")
+        with pytest.raises(api.Unsupported):
+            ReusingBackend(refuse, str, settings)
+        assert Path(f"out/.runs/{key}.run").exists()
+        ReusingBackend(lambda: SerialBackend(str), str, settings).close()
+    found = {file.stem: file.parent.name for file in Path("out").rglob("*.run")}
+    assert found == {"a": ".runs.old", "b": ".runs.old.2", "c": ".runs.old.3"}
+
+
+@pytest.mark.parametrize(("strategy", "is_own"), [("rebalance", False), ("./mover.py:Mover", True)])
+def test_a_scenario_that_loads_a_strategy_file_is_never_stored(strategy, is_own):
+    Path("mover.py").write_text("")
+    Path("plan.yml").write_text(Path("rejoin.yml").read_text().replace("start: w3", f"rebalance-plan: '{strategy}'"))
+    run = Run(workload="plan.yml", strategy="spread")
+    job = RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run)))
+    assert (run_keys.to_key(job, "local") == "") == is_own
+    assert (str(Path("mover.py").absolute()) in job.inputs.files) == is_own
+
+
 def test_own_code_is_reused_only_on_request(run_cache):
     Path("helper.py").write_text("")
     append("roomy.py", "import helper\n")
@@ -141,8 +166,8 @@ def test_own_code_is_reused_only_on_request(run_cache):
         append(file, "WEIGHT = 2\n")
         assert count_reused(f"{OWN} --output out --resume") == 1
     earlier = {file.name for file in Path("out/.runs").iterdir()}
-    assert "moved from .runs to out/.runs.old" in ab(f"{BUILT_IN} --output out").err
-    assert {file.name for file in Path("out/.runs.old").iterdir()} == earlier
+    assert "moved from .runs to out/.runs.old.2" in ab(f"{BUILT_IN} --output out").err
+    assert {file.name for file in Path("out/.runs.old.2").iterdir()} == earlier
     assert count_reused(f"{OWN} --output out --resume") == 1
 
 
@@ -183,7 +208,8 @@ def test_a_broken_cache_only_costs_time(run_cache, monkeypatch):
 
 def test_the_least_recently_used_runs_are_removed(tmp_path):
     store, value = RunStore(tmp_path, pytest.fail, 2500), random.Random(0).randbytes(1000)
-    for age, key in enumerate("ab"):
+    os.utime("tasks.csv", (0, 0))
+    for age, key in enumerate("ab", 1):
         store.save(key, value)
         os.utime(f"{key}.run", (age, age))
     store.load("a", bytes)
@@ -260,6 +286,27 @@ def test_the_hash_of_an_object_follows_its_code_and_values(cell):
 
     first, again, edited = map(hash_object, [define(1), define(1), define(2)])
     assert first == again != edited
+
+
+@pytest.mark.parametrize(
+    "line", ["from .signs import SIGN", "from . import signs", "import own_rules.signs", "def f(): from . import signs"]
+)
+def test_the_hash_of_a_function_follows_its_imports(line, monkeypatch, tmp_path):
+    Path("own_rules").mkdir()
+    monkeypatch.syspath_prepend(tmp_path)
+    exec(f"def it():\n import json\n {line}", names := {"__name__": "own_rules.score", "__package__": "own_rules"})
+    hashes = []
+    for sign in 1, 1, -1:
+        Path("own_rules/signs.py").write_text(f"SIGN = {sign}")
+        hashes.append(hash_object(names["it"]))
+    assert hashes[0] == hashes[1] != hashes[2]
+
+
+@pytest.mark.parametrize("line", ["importlib.import_module(name)", "__import__(name)", "from . import signs"])
+def test_a_function_with_an_unknown_import_never_has_the_same_hash(line, caplog):
+    exec(f"def it(name): {line}", names := {"__name__": "notebook"})
+    assert hash_object(names["it"]) != hash_object(names["it"])
+    assert "cannot be resumed" in caplog.text
 
 
 def test_an_object_without_a_readable_state_never_has_the_same_hash(caplog):
