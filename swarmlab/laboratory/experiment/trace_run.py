@@ -51,6 +51,10 @@ from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 
 #: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
+_CUT_TOTALS = (
+    f"Energy, cost and node hours omit unfinished work, since over {LONG_QUEUE:,} tasks are still pending; "
+    "set --horizon to total them over a fixed time"
+)
 
 
 class RunCallbacks(NamedTuple):
@@ -129,18 +133,30 @@ class TraceRun:
         view = read_final_view(self._cluster)
         self._callbacks.on_end()
         if hours and done == 1 and self._can_end_tasks():
-            assert isinstance(self._player, TracePlayer), "a pool has no meter"
-            self._player.run_until_all_end()
-            hours, node_periods = self._metrics.read_power()
-            result = replace(result, metrics={**result.metrics, **hours})
+            if self._player.progress.unstarted > LONG_QUEUE:  # An arm that ends them would seem to cost more.
+                result = result.with_notes(after=[Note(NoteCode.METRIC, _CUT_TOTALS)])
+                result = replace(result, doubts=(*result.doubts, _CUT_TOTALS))
+            else:
+                self._end_tasks()
+                hours, node_periods = self._metrics.read_power()
+                result = replace(result, metrics={**result.metrics, **hours})
         result = with_plugin_results(result, self._host, self._metrics, view, node_periods)
         return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
 
     def _can_end_tasks(self) -> bool:
-        """Return whether finite tasks outside jobs may run to their ends. A long queue has a note instead."""
-        if self._run.horizon or self._player.progress.unstarted > LONG_QUEUE:
+        """Return whether finite tasks outside jobs may run to their ends."""
+        if self._run.horizon:
             return False
         return bool(((self._trace.job == NO_JOB) & (self._trace.lifetime != ENDLESS)).any())
+
+    def _end_tasks(self) -> None:
+        """Run until the finite tasks end. Keep the present usage samples, which the final view reads lazily."""
+        assert isinstance(self._player, TracePlayer), "a pool has no meter"
+        history = self._host.usage_history
+        samples = history.samples if history else ()
+        self._player.run_until_all_end()
+        if history:
+            history.samples = samples
 
     def _read_result(self, hours: Mapping[str, float], done: float) -> RunResult:
         """Return the metrics, the notes and the scene at the end of the measured time."""

@@ -37,6 +37,28 @@ def test_the_meter_changes_neither_the_means_nor_the_final_placement(table):
     assert (result["tasks"], result["metrics"]["allocation_cpu"]) == ({"web": {"node-1": 2}}, 0.5)
 
 
+def test_the_final_view_keeps_its_usage_samples(table):
+    @hookimpl
+    def swarmlab_metrics(view):
+        return {"used": float(view.usage().nano_cpus.sum()) / 1e9}
+
+    workload = f"{table(HEAD, '0,3h,1,2,1GiB,web')} | usage:cpu=0.5,daily=0,bursts=0,span=10m"
+    plain, metered = (
+        run_workload(workload, node, plugins=swarmlab_metrics, skip_estimates=True) for node in ("1x8cpu/32GiB", NODE)
+    )
+    assert metered.metrics["node_hours"] == pytest.approx(3, rel=0.01)
+    assert metered.metrics["used"] == plain.metrics["used"] < 2
+
+
+def test_totals_that_omit_a_long_queue_are_not_compared(table):
+    workload = table(HEAD, "0,1h,1002,8,1GiB,")
+    settings = {"candidate": "binpack", "seeds": 1, "skip_estimates": True}
+    assert "omit unfinished work" in str(run_workload(workload, NODE, skip_estimates=True).notes)
+    with pytest.raises(api.InvalidSpec, match="set --horizon"):
+        compare(workload, NODE, **settings)
+    assert compare(workload, NODE, horizon="6m", **settings).runs[0]["node_hours"] == pytest.approx(0.1)
+
+
 class Tasks:
     @hookimpl
     def swarmlab_measure(self, view):
