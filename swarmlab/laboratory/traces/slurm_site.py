@@ -40,7 +40,6 @@ from swarmlab.laboratory.traces.trace import (
     join_names,
 )
 
-#: Remarks of the readers of logs that do not hold on a site.
 _ANY_MEMORY = 1 << 60
 _ASSUMED = "Settings that the site does not state, and that are assumed"
 

@@ -16,12 +16,14 @@ from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
 from swarmlab.laboratory.traces.dependencies import check_cycles
 from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.text_files import read_text
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
     NO_JOB,
     NO_NODE,
+    NOTE_CODES,
     MachineEvent,
     TaskKind,
     Trace,
@@ -31,6 +33,20 @@ from swarmlab.laboratory.traces.trace import (
     build_trace,
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves, count_curves
+
+#: {part of a note: its code}, for the traces of releases up to 0.8, which have no codes.
+_EARLIER_NOTES = {
+    "not used, except by a queue such as slurm": NoteCode.WITHOUT_SITE_QUEUE,
+    "not used, except on the nodes of a slurm.conf": NoteCode.WITHOUT_SITE_NODES,
+    "all partitions share all machines": NoteCode.WITHOUT_SITE_NODES,
+    "all kinds of GPUs count as one": NoteCode.WITHOUT_SITE_NODES,
+    "may run on any kind of node": NoteCode.WITHOUT_SITE_NODES,
+    "that are not modeled": NoteCode.UNMODELED_INPUT,
+    "misplaced or not modeled": NoteCode.UNMODELED_INPUT,
+    "times count from the first one": NoteCode.USUAL_INPUT,
+    "rows that arrive when they became eligible": NoteCode.USUAL_INPUT,
+    "jobs that ran longer than they requested, and now end then": NoteCode.USUAL_INPUT,
+}
 
 VERSION = 1
 #: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.
@@ -190,7 +206,7 @@ def read_json(path: Path) -> Trace:
             )
             for event in found.events
         ],
-        about=found.about,
+        about=_with_earlier_codes(found.about),
         jobs=jobs,
         job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
         usage=usage,
@@ -198,6 +214,19 @@ def read_json(path: Path) -> Trace:
         start=found.start,
         node=None if tasks.node is None else np.array(tasks.node, dtype=np.int32),
     )
+
+
+def _with_earlier_codes(about: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return `Trace.about` with the codes of its notes, unless it has some."""
+    notes = about.get("notes")
+    if not isinstance(notes, list):
+        return about
+    codes = {}
+    for note in map(str, notes):
+        for part, code in _EARLIER_NOTES.items():
+            if part in note:
+                codes[note] = code.value
+    return {NOTE_CODES: codes, **about} if codes else about
 
 
 def _check_start(path: Path, found: _TraceJson, curves: int) -> None:
