@@ -4,6 +4,7 @@ So no such code can change the simulation, its measures or its results.
 """
 
 import os
+import re
 import select
 import socket
 import sys
@@ -22,7 +23,7 @@ from swarmlab.framework.process.owned_process import OwnedProcess, Program, Star
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.frozen_code import has_late_import, is_library, list_own_files
+from swarmlab.plugin.hosting.frozen_code import has_late_import, is_library, list_own_files, read_code
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
@@ -44,6 +45,8 @@ CONFINED_ENVIRONMENT = (
 STOP_SECONDS = 10.0
 #: Most fork servers for the libraries of an arm. Each adds those that a further run has imported.
 _MOST_SERVERS = 4
+#: Also matches the functions of libraries, such as `set_seed` and `seed_everything`.
+_SEEDING = re.compile(rb"(seed\w*|setstate)\(")
 
 
 class ForkServer:
@@ -109,6 +112,7 @@ class _SharedLibraries:
         files = list_own_files(specs)
         self._own_files = set(map(os.path.realpath, files))
         self._has_late_imports = any(map(has_late_import, files))
+        self._may_seed = any(map(_SEEDING.search, read_code(specs).values()))
         #: The modules so far that are neither installed nor own files, such as those on PYTHONPATH.
         self._helpers = set[str]()
         self._server = fork_server(confined=False)
@@ -133,10 +137,10 @@ class _SharedLibraries:
         libraries = process.list_libraries()
         modules = {name: file for name, file in libraries.modules.items() if not self._is_own(file)}
         self._helpers.update(name for name, file in modules.items() if not is_library(os.fsdecode(file)))
-        if self._has_late_imports and len(self._helpers) > 1:  # The arm may configure one before another reads it.
+        if self._has_late_imports:  # The arm may change a setting that the import of a helper reads.
             modules = {name: file for name, file in modules.items() if name not in self._helpers}
         if modules:
-            self._missing = replace(libraries, modules=modules)
+            self._missing = replace(libraries, modules=modules, may_be_seeded=self._may_seed or bool(self._helpers))
 
     def _is_own(self, file: bytes) -> bool:
         return os.path.realpath(os.fsdecode(file)) in self._own_files

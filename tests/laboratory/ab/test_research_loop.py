@@ -61,9 +61,23 @@ def test_libraries_are_shared_if_that_is_safe_and_state_is_not(line, heavy, lazy
 
 
 @pytest.mark.parametrize(
+    ("directory", "call", "is_shared"),
+    [("site-packages", "getrandbits(24)", True), ("site-packages", "seed(1)", False), ("lib", "random()", False)],
+)
+def test_an_installed_library_may_draw_from_an_unseeded_generator(directory, call, is_shared, monkeypatch, tmp_path):
+    Path(directory).mkdir()
+    Path(directory, "heavy.py").write_text(LOG.format("heavy") + f"import random; random.{call}")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / directory), prepend=":")
+    Path("mine.py").write_text("import heavy\n" + MEASURE.replace("measure(cluster)", "metrics()"))
+    assert ab(f"--workload {SERVICES} --seeds 3 --candidate-plugin ./mine.py").code == 0
+    assert Path("log").read_text().count("heavy") == (2 if is_shared else 5)
+
+
+@pytest.mark.parametrize(
     ("before", "model"),
     [
         ("import config; config.K = 3", "from config import K"),
+        ("import csv; csv.field_size_limit(3)", "import csv; K = csv.field_size_limit()"),
         ("os.environ.setdefault('K', '3')", "import os; K = int(os.environ.get('K', 0))"),
     ],
 )

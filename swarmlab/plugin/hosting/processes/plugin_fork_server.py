@@ -150,18 +150,21 @@ def _import_libraries(libraries: LibraryImports) -> bool:
     """Import them, and return whether a fork has the same state as if its plugin had done so."""
     sys.path[:] = map(os.fsdecode, libraries.path)
     freeze_process({os.fsdecode(path): source for path, source in libraries.sources.items()})
-    before = _read_unshared_state()
+    random.gauss()  # It stores a second value, which a seeding clears and other draws keep.
+    before = _read_unshared_state(libraries)
     for name in libraries.modules:
         with suppress(ModuleNotFoundError):  # It was loaded by its path.
             import_module(name)
     # Any other variable is from the plugin, which may have set it for these imports.
-    return can_fork() and _read_unshared_state() == before and os.environb == libraries.environment
+    return can_fork() and _read_unshared_state(libraries) == before and os.environb == libraries.environment
 
 
-def _read_unshared_state() -> object:
+def _read_unshared_state(libraries: LibraryImports) -> object:
     """Return the open files and the global random generators. Each plugin server needs its own."""
     _, keys, position, *_ = np.random.get_state()
-    return set(Path("/proc/self/fd").iterdir()), random.getstate(), list(keys), position
+    _, state, next_gauss = random.getstate()
+    draws = state if libraries.may_be_seeded else None
+    return set(Path("/proc/self/fd").iterdir()), draws, next_gauss, list(keys), position
 
 
 def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:

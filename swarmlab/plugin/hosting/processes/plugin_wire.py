@@ -186,6 +186,8 @@ class LibraryImports(api.Value, frozen=True, kw_only=True):
     #: `sys.path` and the environment afterwards.
     path: tuple[bytes, ...]
     environment: Mapping[bytes, bytes]
+    #: Whether the plugin may seed `random` before these imports, so that their draws change its own.
+    may_be_seeded: bool = True
     #: As for `freeze_process`.
     sources: Mapping[bytes, bytes] = {}
 
