@@ -8,7 +8,7 @@ import logging
 import os
 import secrets
 import sys
-from collections.abc import Iterable, Iterator, Mapping, MappingView
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from functools import cached_property
 from importlib.util import resolve_name
 from types import CodeType, GetSetDescriptorType, MappingProxyType
@@ -112,7 +112,7 @@ def _list_values(one: object) -> Iterable[object]:
         return one
     if type(one) is dict or isinstance(one, MappingProxyType):
         return one.items()
-    if isinstance(one, MappingView) and isinstance(one, Iterable):
+    if isinstance(one, KeysView | ValuesView | ItemsView):
         return one
     if isinstance(one, np.ndarray) and not one.dtype.hasobject:
         return str(one.dtype), one.shape, hashlib.sha256(one.tobytes()).digest()

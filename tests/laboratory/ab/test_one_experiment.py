@@ -8,14 +8,17 @@ from pathlib import Path
 import pytest
 from command_line import run_command
 from laboratory.input_kinds import INPUTS, write_inputs
+from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.laboratory import compare, run_workload
 from swarmlab.laboratory.ab.planning import plan_experiment
 from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
+from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import default_workloads
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
-from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
+from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, check_shared_settings, load_arms
 from swarmlab.laboratory.experiment.platforms.profiles import DOCKER, SWARMLAB
 from swarmlab.laboratory.experiment.resolve import resolve
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
@@ -232,3 +235,64 @@ def test_one_arm_is_enough_to_select_the_workload_of_all():
     assert resolve(ExperimentInputs(), [plain], [tuned]).setting.horizon == default_workloads.MOVE_HORIZON
     queued = LoadedArm(Arm(strategy="spread", queue="easy", cluster="2x4cpu/8GiB"))
     assert resolve(ExperimentInputs(workload="log.swf"), [plain], [queued]).setting.workload == "log.swf?per=job"
+
+
+@pytest.mark.parametrize(("moves_tasks", "name"), [(True, "MOVE_WORKLOAD"), (False, "MIXED_WORKLOAD")])
+def test_only_a_planner_that_moves_nothing_needs_the_mixed_workload(moves_tasks, name):
+    mover = LoadedArm(Arm(strategy="rebalance"), moves_tasks=True)
+    planner = LoadedArm(Arm(strategy="optimal"), plans_batches=True, moves_tasks=moves_tasks)
+    assert resolve(ExperimentInputs(), [mover], [planner]).setting.workload == getattr(default_workloads, name)
+
+
+def test_a_command_has_only_the_settings_that_its_arm_reads():
+    found = plan("tasks.csv", "", "binpack")
+    found = replace(found, setting=replace(found.setting, preemption_cost=(0, 0)))
+    for plugins in (), ("./rebalancer.py",):
+        arm = Arm(strategy="spread", queue="easy", plugins=plugins, parameters={"rebalancer.weight": "2"})
+        command = write_run_command(found, arm, 1, names_nodes=False)
+        assert ("--set rebalancer.weight=2" in command, "--preemption-cost" in command) == (bool(plugins), False)
+
+
+def load(*arms, common=(), **versions):
+    return load_arms(arms, dict(common), CandidateLimits(in_process=True), None, versions)
+
+
+def test_only_a_shared_setting_may_belong_to_the_queue_of_another_arm():
+    Path("qos.txt").write_text("Name|Priority\nnormal|1\n")
+    common = {"slurm.qos": "qos.txt"}
+    plain, slurm = (Arm(strategy="spread", queue=queue, parameters=common) for queue in ("", "slurm"))
+    assert [one.arm.parameters for one in load(plain, slurm, common=common)] == [{}, common]
+    with pytest.raises(api.SwarmlabError, match="slurm"):
+        load(replace(plain, parameters={"slurm.qos": "own.txt"}), slurm, common=common)
+
+
+@pytest.mark.parametrize(("name", "names"), [("tight", ["tight"]), ("lasting", [])])
+def test_a_copy_of_a_strategy_is_not_named_like_the_installed_one(name, names):
+    code = f"from swarmlab.plugin import Strategy\nclass Own(Strategy):\n name, aim = {name!r}, 'pack'\n"
+    Path("mine.py").write_text(code + " def score(self, node): return 0")
+    assert list(load(Arm(strategy="./mine.py"))[0].names.values()) == names
+
+
+def test_only_another_commit_may_ignore_the_settings_of_the_rebalancer():
+    old, new = (LoadedArm(Arm(strategy="spread", ref=ref), settings={"cluster-moves": "1"}) for ref in ("main", ""))
+    check_shared_settings([old], {}, ["tasks.csv"])
+    with pytest.raises(api.InvalidSpec, match="cluster-moves"):
+        check_shared_settings([new], {}, ["tasks.csv"])
+
+
+@pytest.mark.parametrize(
+    ("given", "moves_tasks"),
+    [
+        ({}, False),
+        ({"queue": "slurm"}, False),
+        ({"strategy": "rebalance"}, True),
+        ({"rebalance": "rebalance"}, True),
+        ({"plugins": ("./mover.py",)}, True),
+    ],
+)
+def test_what_is_known_about_an_arm_of_another_installation(given, moves_tasks, monkeypatch):
+    Path("mover.py").write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance(): return []")
+    monkeypatch.setattr(CodeVersion, "run", lambda _, run: run)  # The working directory stands for its checkout.
+    version = CodeVersion(ref="main", commit="", folder="", python="venv/bin/python", has_swarmlab=True)
+    (one,) = load(replace(Arm(strategy="spread", ref="main"), **given), main=version)
+    assert (one.moves_tasks, one.arm.is_site_model) == (moves_tasks, "queue" in given)

@@ -27,7 +27,7 @@ from swarmlab.laboratory.experiment.measures import ADVISORY
 from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.run_store import RunStore
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.laboratory.object_digests import hash_object
+from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
 from swarmlab.plugin import hookimpl
 
 AB, CLUSTER = "ab --report-only --skip-estimates", "3x4cpu/8GiB"
@@ -307,6 +307,13 @@ def test_a_function_with_an_unknown_import_never_has_the_same_hash(line, caplog)
     exec(f"def it(name): {line}", names := {"__name__": "notebook"})
     assert hash_object(names["it"]) != hash_object(names["it"])
     assert "cannot be resumed" in caplog.text
+
+
+def test_only_a_module_that_was_written_after_the_start_counts_as_edited(monkeypatch):
+    sources = {pytest.__file__: b""}
+    assert list_edited_modules(sources) == []
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", 0)
+    assert list_edited_modules(sources) == [pytest]
 
 
 def test_an_object_without_a_readable_state_never_has_the_same_hash(caplog):
