@@ -19,6 +19,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import default_workloads
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, check_shared_settings, load_arms
+from swarmlab.laboratory.experiment.platforms import platform_choice
 from swarmlab.laboratory.experiment.platforms.profiles import DOCKER, SWARMLAB
 from swarmlab.laboratory.experiment.resolve import resolve
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
@@ -251,6 +252,30 @@ def test_a_command_has_only_the_settings_that_its_arm_reads():
         arm = Arm(strategy="spread", queue="easy", plugins=plugins, parameters={"rebalancer.weight": "2"})
         command = write_run_command(found, arm, 1, names_nodes=False)
         assert ("--set rebalancer.weight=2" in command, "--preemption-cost" in command) == (bool(plugins), False)
+
+
+def test_a_command_has_a_preemption_cost_with_one_part():
+    found = plan("tasks.csv", "", "binpack")
+    found = replace(found, setting=replace(found.setting, preemption_cost=(api.SECOND, 0)))
+    plugins, parameters = ("zone",), {"zone.label": "rack", "rebalancer.cluster-moves": "1"}
+    arm = Arm(strategy="spread", queue="easy", plugins=plugins, parameters=parameters)
+    assert write_run_command(found, arm, 1, names_nodes=False) == (
+        "swarmlab sim run --workload tasks.csv --strategy spread --queue easy --plugin zone --set zone.label=rack "
+        "--run-timeout 10m --preemption-cost 1s,0s --memory-limit 2147483648 --seed 1"
+    )
+
+
+def test_docker_compares_unlike_movers_and_names_the_code_that_it_ignores():
+    old, new = (LoadedArm(Arm(name=name, strategy=name), moves_tasks=True) for name in ("rebalance", "./mine.py"))
+    found = resolve(ExperimentInputs(workload="shop.yml"), [old], [new], DOCKER)
+    (note,) = found.notes
+    assert (found.fallback, "only the moves of ./mine.py are tested" in note) == ("", True)
+
+
+@pytest.mark.parametrize("workload", ["poisson:tasks=5", "rejoin.yml"])
+def test_a_workload_without_a_platform_is_not_opened_to_find_one(workload, monkeypatch):
+    monkeypatch.delattr(platform_choice, "open_trace")
+    assert platform_choice.find_platform("", workload, "") is None
 
 
 def load(*arms, common=(), **versions):
