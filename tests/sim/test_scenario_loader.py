@@ -97,7 +97,7 @@ def test_invalid_utf8_is_reported(tmp_path: Path) -> None:
         ("events: [\n", "not YAML: while parsing a flow node"),
         ("a: 1\na: 2\n", "not YAML: duplicate key 'a'\n"),
         ("? [a]\n: 1\n", "not YAML: wanted a scalar as key\n"),
-        ("", "Expected `object`, got `null`"),
+        ("", "the file is empty, wanted `nodes`"),
         ("- a\n", "Expected `object`, got `array`"),
         ("description: x\n", "Object missing required field `until`"),
     ],
@@ -117,9 +117,16 @@ def test_yaml_errors_name_the_line(tmp_path: Path) -> None:
         (
             "replicas: 2",
             "replica: 2",
-            "Object contains unknown field `replica` - at `$.services[...]`; did you mean replicas?",
+            "Object contains unknown field `replica` - at `$.services.web`; did you mean replicas?",
         ),
-        ("replicas: 2", "replicas: two", "Expected `int`, got `str` - at `$.services[...].replicas`"),
+        ("replicas: 2", "replicas: two", "Expected `int`, got `str` - at `$.services.web.replicas`"),
+        (
+            "stop: w1",
+            "deploy: {a: {}, b.c: {replicas: '3'}, d: {replicas: '3'}}",
+            "Expected `int`, got `str` - at `$.events[0].deploy.b.c.replicas`",
+        ),
+        ("replicas: 2", "labels: {a: b, c: []}", "Expected `str`, got `array` - at `$.services.web.labels.c`"),
+        ("count: 2", "count: 100000000", "nodes[0]: 100,000,000 nodes, wanted at most 1,000,000"),
         ("at: 10s, ", "", "Object missing required field `at` - at `$.events[0]`"),
         ("at: 10s", "at: 10", "Expected `str`, got `int` - at `$.events[0].at`"),
         ("until: 20s", "until: 20", "Expected `str`, got `int` - at `$.until`"),
@@ -237,3 +244,7 @@ def test_error_has_the_impossible_event(tmp_path: Path, event: str, message: str
     with pytest.raises(InvalidSpec) as refusal:
         run_scenario(path)
     assert str(refusal.value).startswith(f"scenario {path}: {message}")
+
+
+def test_the_description_is_optional(tmp_path: Path) -> None:
+    assert load_scenario(_write(tmp_path, "until: 1s")).description == ""

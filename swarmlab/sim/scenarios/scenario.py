@@ -489,7 +489,7 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     """Content of a scenario file."""
 
     #: What the scenario shows.
-    description: str
+    description: str = ""
     #: Where the scenario comes from, such as a bug report or a paper.
     source: str = ""
     #: Strategies that the scenario is written for; the first one is the default.

@@ -34,9 +34,12 @@ from swarmlab.sim.scenarios.scenario import (
 )
 
 _STACK_HINT = (
-    "; this looks like a stack file, which --workload takes. Wanted a scenario, with `description`, `nodes`, `until` "
+    "; this looks like a stack file, which --workload takes. Wanted a scenario, with `nodes`, `until` "
     "and services such as `web: {replicas: 4, cpus: 0.5}`; see 'swarmlab help scenario-files'"
 )
+
+#: As for `--cluster`.
+_MOST_NODES = 1_000_000
 
 #: Place in the file, and a function that raises `InvalidSpec` if its value is invalid.
 _Check = tuple[str, Callable[[], object]]
@@ -145,17 +148,50 @@ def load_scenario(path: Path) -> Scenario:
         raise api.InvalidSpec(f"scenario {path}: {error.strerror}") from error
     except (yaml.YAMLError, UnicodeError) as error:
         raise api.InvalidSpec(f"scenario {path}: not YAML: {error}") from error
+    if document is None:
+        raise api.InvalidSpec(f"scenario {path}: the file is empty, wanted `nodes`, `services` and `until`")
     try:
         scenario = msgspec.convert(document, Scenario)
     except msgspec.ValidationError as error:
         hint = _STACK_HINT if _looks_like_stack(document) else _suggest_edit(str(error))
-        raise api.InvalidSpec(f"scenario {path}: {error}{hint}") from error
+        raise api.InvalidSpec(f"scenario {path}: {_name_keys(str(error), document)}{hint}") from error
     for place, check in _checks(scenario):
         try:
             check()
         except api.InvalidSpec as error:
             raise api.InvalidSpec(f"scenario {path}: {place}: {error}") from error
     return scenario
+
+
+def _name_keys(error: str, document: Any) -> str:
+    """Return an error of msgspec with the key in place of each `[...]`. Entries are removed from the document."""
+    message, start, path = error.rpartition("`$")
+    named, value = "", document
+    while "[...]" in path and (step := re.match(r"\.([\w-]+)|\[(\d+)\]|\[\.\.\.\]", path)):
+        if step[0] == "[...]":
+            key = _isolate_entry(value, document, error)
+            named, value = f"{named}.{key}", value[key]
+        else:
+            named, value = named + step[0], value[step[1] or int(step[2])]
+        path = path[step.end() :]
+    return message + start + named + path
+
+
+def _isolate_entry(mapping: dict[object, object], document: object, error: str) -> object:
+    """Shorten a mapping of the document until it ends with the entry that causes the error, and return its key."""
+    while True:
+        key, value = mapping.popitem()
+        if not mapping or _find_error(document) != error:
+            mapping[key] = value
+            return key
+
+
+def _find_error(document: object) -> str:
+    try:
+        msgspec.convert(document, Scenario)
+    except msgspec.ValidationError as error:
+        return str(error)
+    return ""
 
 
 def _looks_like_stack(document: object) -> bool:
@@ -188,7 +224,7 @@ def _checks(scenario: Scenario) -> Iterator[_Check]:
         yield "group", scenario.group.model
     yield "tasks", scenario.tasks.model
     managers = _managers(scenario)
-    nodes: list[str] = []
+    nodes: set[str] = set()
     for place, node in _nodes(scenario):
         yield place, partial(_check_node, node, nodes, managers)
     if scenario.load is not None:
@@ -238,14 +274,16 @@ def _load_checks(load: LoadEntry, scenario: Scenario) -> Iterator[_Check]:
     yield "load.until", partial(_check_instant, load.until, scenario.until)
 
 
-def _check_node(node: NodeEntry, names: list[str], managers: Collection[str]) -> None:
+def _check_node(node: NodeEntry, names: set[str], managers: Collection[str]) -> None:
     """Check the node and that its names are unique, and add them to `names`."""
     _require(node.count is None or node.count >= 1, f"count {node.count}, wanted 1 or more")
+    total = len(names) + (node.count or 1)
+    _require(total <= _MOST_NODES, f"{total:,} nodes, wanted at most {_MOST_NODES:,}")
     for name in node.names():
         _require(name not in names, f"two nodes named {name!r}")
         _require(name not in managers, f"node {name!r} has the name of a manager")
-        names.append(name)
-        node.description(name)
+        names.add(name)
+    node.description(node.name)
 
 
 def _check_service(name: str, service: ServiceEntry) -> None:
@@ -278,7 +316,7 @@ def _check_replica(scenario: Scenario, text: str, services: Collection[str]) -> 
 
 
 def _event_checks(
-    scenario: Scenario, event: EventEntry, nodes: list[str], services: set[str], managers: Collection[str]
+    scenario: Scenario, event: EventEntry, nodes: set[str], services: set[str], managers: Collection[str]
 ) -> Iterator[_Check]:
     actions = event.actions()
     found = f"at {event.at}: wanted exactly one action, found {', '.join(actions) or 'none'}"
@@ -324,7 +362,7 @@ def _event_checks(
             yield f".expect{inner}", check
 
 
-def _check_partition(text: str, nodes: list[str], managers: Collection[str]) -> None:
+def _check_partition(text: str, nodes: set[str], managers: Collection[str]) -> None:
     if has_sides(text):
         _check_names("machine", Partition.parse(text).names(), [*nodes, *managers])
         _require(bool(managers), "a partition with sides needs several managers")
@@ -333,7 +371,7 @@ def _check_partition(text: str, nodes: list[str], managers: Collection[str]) -> 
 
 
 def _expectation_checks(
-    scenario: Scenario, expected: Expectation, nodes: list[str], services: set[str]
+    scenario: Scenario, expected: Expectation, nodes: set[str], services: set[str]
 ) -> Iterator[_Check]:
     yield (
         "",
