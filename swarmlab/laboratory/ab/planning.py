@@ -96,7 +96,7 @@ def _freeze(plans: Sequence[TrialPlan], arms: Sequence[LoadedArm]) -> Experiment
     experiment = Experiment(plans, {one.arm.name: one.version for one in arms if one.version}, snapshot)
     for plan in plans:
         for arm in plan.arms:
-            varies = SEED in f"{plan.setting.workload} {arm.cluster or plan.setting.cluster}"
+            varies = SEED.search(f"{plan.setting.workload} {arm.cluster or plan.setting.cluster}")
             for number in range(plan.seeds if varies else 1):
                 experiment.create_job(arm.name, arm.run(plan.setting, plan.first_seed + number))
     return experiment

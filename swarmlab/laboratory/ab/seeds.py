@@ -18,10 +18,10 @@ def with_seeds(plan: TrialPlan, request: TrialRequest) -> TrialPlan:
     texts = [setting.workload, *(arm.cluster or setting.cluster for arm in plan.arms)]
     first_seed = 1 if request.first_seed is None else request.first_seed
     plan = replace(plan, seeds=request.seeds or SEEDS, first_seed=first_seed, early=not request.all_seeds)
-    is_generated = SEED not in setting.workload and not is_recorded(setting.workload)
+    is_generated = not SEED.search(setting.workload) and not is_recorded(setting.workload)
     if request.windows:
-        if any(SEED in text for text in texts):
-            raise ConflictingSettings(f"--windows and {SEED} cannot be combined: a seed has either a window or a file")
+        if any(SEED.search(text) for text in texts):
+            raise ConflictingSettings("--windows and {seed} cannot be combined: a seed has either a window or a file")
         if is_generated:
             raise ConflictingSettings("--windows needs a --workload with recorded tasks; for others, use --seeds")
         window = window_length(setting.workload, request.windows, setting.cluster)

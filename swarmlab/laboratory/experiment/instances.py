@@ -14,7 +14,7 @@ from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import path_of, split_workload
 from swarmlab.laboratory.traces.text_files import open_content
 
-_SHAPE = re.compile(r"(\d|\{seed\})+x[^/]*cpu")
+_SHAPE = re.compile(rf"(\d|{SEED.pattern})+x[^/]*cpu")
 
 
 class InstanceSet(NamedTuple):
@@ -64,7 +64,7 @@ def to_first_instance(text: str) -> str:
 
 def _list_patterns(text: str) -> Iterator[str]:
     """Yield the paths with `{seed}`: of sources, and those values of settings that match a file."""
-    if SEED not in text:
+    if not SEED.search(text):
         return
     from swarmlab.laboratory.traces.formats.detection import FORMATS  # Generated workloads can save this import.
 
@@ -72,19 +72,21 @@ def _list_patterns(text: str) -> Iterator[str]:
         word, _, settings = piece.partition(":")
         if joint == "+" and word not in GENERATORS and not _SHAPE.match(piece):
             path, _, settings = (settings if word in FORMATS else piece).partition("?")
-            if SEED in path:
+            if SEED.search(path):
                 yield path
         values = re.split("[=,&?]", settings)
-        yield from (value for value in values if SEED in value and value != SEED and _list_seeds(value))
+        paths = (value for value in values if SEED.search(value) and not SEED.fullmatch(value))
+        yield from filter(_list_seeds, paths)
 
 
 def _list_seeds(pattern: str) -> set[int]:
     """Return the seeds for which the path exists, up to its first part with `{seed}`."""
-    before, _, after = os.path.expanduser(pattern).partition(SEED)  # noqa: PTH111
-    after = after.partition("/")[0]
+    pattern = os.path.expanduser(pattern)  # noqa: PTH111
+    before = SEED.split(pattern)[0]
+    rest = pattern.removeprefix(before).partition("/")[0]
     paths = glob.glob(f"{glob.escape(before)}[0-9]*")  # noqa: PTH207
     numbers = {int(match[0]) for path in paths if (match := re.match("[0-9]+", path.removeprefix(before)))}
-    return {seed for seed in numbers if _expand(fill_seed(before + SEED + after, seed))}
+    return {seed for seed in numbers if _expand(fill_seed(before + rest, seed))}
 
 
 def _expand(name: str) -> list[Path]:
@@ -101,8 +103,8 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
         found = _list_seeds(pattern)
         hint = f"there are {len(found)}, from {min(found)} to {max(found)}" if found else "there is none"
         raise api.NotFound(
-            f"{name}: no such file, wanted: one for each seed, without leading zeros; {hint}. "
-            "--first-seed and --seeds select the seeds"
+            f"{name}: no such file, wanted: one for each seed; {hint}. "
+            "--first-seed and --seeds select the seeds, and {seed:02d} adds leading zeros"
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
         try:

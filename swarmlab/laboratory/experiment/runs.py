@@ -1,5 +1,6 @@
 """Arms, settings and results of runs."""
 
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -67,13 +68,13 @@ FailureStatus = Literal["failed", "refused", "too-slow", "too-large"]
 WITHOUT_ESTIMATES = ("wait_seconds_mean",)
 
 
-#: In a workload or cluster, it stands for the seed of the run.
-SEED = "{seed}"
+#: In a workload or cluster, it stands for the seed of the run: `{seed}`, or `{seed:02d}` with leading zeros.
+SEED = re.compile(r"\{seed(?::0([1-9])d?)?\}")
 
 
 def fill_seed(text: str, seed: int) -> str:
     """Return the workload or cluster of one seed."""
-    return text.replace(SEED, str(seed))
+    return SEED.sub(lambda field: str(seed).zfill(int(field[1] or 0)), text)
 
 
 #: Who places new tasks: the arm's strategy, the platform's scheduler, or the strategy for the tasks that have opted in.

@@ -34,8 +34,11 @@ def write(pattern, numbers, text=TASKS, first=1):
         ("app-{seed}.csv", TASKS, ("app-{seed}.csv", "2x4cpu/8GiB")),
         ("{seed}.csv", MACHINES, ("services:count=1,replicas=4,cpu=1", "{seed}.csv")),
         ("app-{seed}.yml", SCENARIO, ("app-{seed}.yml",)),
+        ("i{seed:02d}.csv", TASKS, ("i{seed:02d}.csv", "2x4cpu/8GiB")),
+        ("{seed:03}.csv", MACHINES, ("services:count=1,replicas=4,cpu=1", "{seed:03}.csv")),
+        ("i{seed:02d}.yml", SCENARIO, ("i{seed:02d}.yml",)),
     ],
-    ids=["workload", "cluster", "scenario"],
+    ids=["workload", "cluster", "scenario", "padded workload", "padded cluster", "padded scenario"],
 )
 def test_each_seed_reads_its_file(name, text, setting):
     write(name, [3, 1], text)
