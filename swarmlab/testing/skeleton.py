@@ -237,7 +237,7 @@ build-backend = "setuptools.build_meta"
 [project]
 name = "swarmlab-{name}"
 version = "0.1.0"
-description = "A {kind} for swarmlab, plugin API {api}"
+description = "A swarmlab plugin ({kind}) for plugin API {api}"
 requires-python = ">=3.11"
 # swarmlab is not listed: on PyPI, that name belongs to another project. Install this package where swarmlab is.
 dependencies = []

@@ -298,18 +298,29 @@ def events_panel(view: Snapshot, events: Sequence[api.LabEvent], rows: int, widt
     """Return the latest events in a box of at most `rows` lines, in words and with names instead of ids."""
     names = ObjectNames.of(view.nodes(), view.services(), view.tasks())
     lines: list[Text] = []
+    most = min(rows - 2, _EVENT_ROWS)
     for event in reversed(events):
-        sentence = _sentence(event, names)
-        if sentence:
-            line = Text.assemble((local_time(event.at), "dim"), f" {printable(sentence)}")
-            line.truncate(width - 4, overflow="ellipsis")
-            lines.insert(0, line)
-        if len(lines) == min(rows - 2, _EVENT_ROWS):
+        if len(lines) >= most:
             break
+        if sentence := printable(_sentence(event, names)):
+            lines[:0] = _event_lines(event, sentence, most - len(lines), width - 4)
     if not lines:
         return Text()
     title = "latest events ('swarmlab events' shows all)"
     return Panel(Group(*lines), title=title, title_align="left", border_style="dim", padding=(0, 1))
+
+
+def _event_lines(event: api.LabEvent, sentence: str, rows: int, width: int) -> list[Text]:
+    """Return one line. Advice ends with its risks, so it is shown in full or not at all."""
+    stamp, texts = f"{local_time(event.at)} ", [sentence]
+    if event.name == "node-short":
+        texts = textwrap.wrap(sentence, max(1, width - len(stamp)), break_on_hyphens=False)
+        if len(texts) > rows:
+            texts = ["a node stays underloaded; 'swarmlab rebalance status' says why"]
+    lines = [Text.assemble((stamp, "dim"), texts[0]), *(Text(" " * len(stamp) + text) for text in texts[1:])]
+    for line in lines:
+        line.truncate(width, overflow="ellipsis")
+    return lines
 
 
 def _sentence(event: api.LabEvent, names: Mapping[str, str]) -> str:

@@ -22,7 +22,7 @@ from swarmlab.api import (
     TaskState,
 )
 from swarmlab.cli.run.commands import hints
-from swarmlab.cli.run.live_view import LiveFrame, frame
+from swarmlab.cli.run.live_view import LiveFrame, events_panel, frame
 from swarmlab.framework.store import EMPTY, Snapshot
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.testing import a_view
@@ -165,3 +165,14 @@ def test_a_small_screen_shows_a_warning_up_to_its_remedy() -> None:
     warning = "Tasks are simulated: " + "a long reason, " * 12 + "and the remedy."
     picture = LiveFrame(EMPTY, (), "spread", "sim", ["hint"] * 20, 1.0, warnings=[warning])
     assert warning in " ".join(drawn(picture, 80, 24))
+
+
+@pytest.mark.parametrize(("rows", "is_shown"), [(4, True), (3, False)])
+def test_advice_is_never_shown_without_its_risk(rows: int, is_shown: bool) -> None:
+    fields = json.dumps({"reason": f"allow=one-replica {'would move tasks ' * 8}with downtime"})
+    event = LabEvent(index=1, at=NOW, component="rebalancer", name="node-short", fields=fields)
+    console = Console(width=120)
+    with console.capture() as capture:
+        console.print(events_panel(EMPTY, [event], rows, 120))
+    text = capture.get()
+    assert ("allow=one-replica" in text, "downtime" in text, len(text.splitlines())) == (is_shown, is_shown, rows)
