@@ -64,6 +64,8 @@ from grafana_foundation_sdk.models.heatmap import HeatmapColorMode
 from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 from promql import COLOURS, IS_SCRAPED, SCOPE
 
+from swarmlab.laboratory.reports.chart import ARMS
+
 #: Tag of the dashboards that show one cluster.
 CLUSTER_TAG = "swarmlab-cluster"
 #: Text of a panel without a value, unless it has one of its own.
@@ -132,21 +134,28 @@ def lines(
     return panel.stacking(StackingConfig().mode(StackingMode.NORMAL)) if stacked else panel
 
 
-def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1, low: float | None = 0) -> timeseries.Panel:
-    """Return a graph with a line for each arm. Their order gives them the same colours in all graphs.
+def steps_by_arm(
+    title: str, about: str, expr: str, positions: str = "", soft_max: float = 1, low: float | None = 0
+) -> timeseries.Panel:
+    """Return a graph with a line for each arm.
 
+    Arms with a value in `positions` have the colours of the HTML report. Grafana colours the others by their order.
     The legend has no figures: those of one seed would look like the verdict's, and differ from them.
     """
+    colours = ARMS if positions else ()
+    exprs = [f"{expr} and on (title) {positions} == {place}" for place in range(len(colours))]
+    exprs.append(f"{expr} unless on (title) {positions} < {len(colours)}" if positions else expr)
+    panel = lines(title, about, "short", *((one, "{{title}}{{suffix}}") for one in exprs), low=low)
+    for place, colour in enumerate(colours):
+        panel = panel.override_by_query(_to_query_id(place), [fixed_colour(colour)])
     return (
-        lines(title, about, "short", (expr, "{{title}}"), low=low)
-        .line_width(2)
+        panel.line_width(2)
         .fill_opacity(0)
         .axis_soft_max(soft_max)
         .line_interpolation(LineInterpolation.STEP_AFTER)
         .show_points(VisibilityMode.NEVER)
         .max_data_points(_COLUMNS)
         .legend(_legend(LegendDisplayMode.LIST))
-        .override_by_regexp(r".* \(baseline\)(, in %)?", [fixed_colour("#8e8e8e")])
     )
 
 
@@ -175,21 +184,21 @@ def number(
     shown = f"({expr}) and on () {IS_SCRAPED}" if needs_leader else expr
     missing = ValueMappingResult(text=empty or "unknown", color="text" if empty else "red")
     return (
-        _stat(title, about, unit, shown, legend, width, 4, steps)
+        _stat(title, about, unit, [shown], legend, width, 4, steps)
         .no_value(empty or "unknown")
         .mappings([SpecialValueMap(DashboardSpecialValueMapOptions(SpecialValueMatch.NULL_AND_NAN, missing))])
     )
 
 
 def sentences(
-    title: str, about: str, expr: str, *, height: int = 3, size: int = 15, side_by_side: bool = False
+    title: str, about: str, *exprs: str, height: int = 3, size: int = 15, side_by_side: bool = False
 ) -> stat.Panel:
     """Return a panel with the sentences of `promql.sentence`, each in its colour, with letters of `size` pixels."""
     steps = [
         (value or None, "transparent" if colour == "text" else f"dark-{colour}") for value, colour in enumerate(COLOURS)
     ]
     return (
-        _stat(title, about, "none", expr, "{{text}}", 24, height, steps)
+        _stat(title, about, "none", exprs, "{{text}}", 24, height, steps)
         .text_mode(BigValueTextMode.NAME)
         .text(VizTextDisplayOptions().value_size(size))
         .color_mode(BigValueColorMode.BACKGROUND_SOLID)
@@ -200,10 +209,10 @@ def sentences(
 
 
 def _stat(
-    title: str, about: str, unit: str, expr: str, legend: str, width: int, height: int, steps: Steps
+    title: str, about: str, unit: str, exprs: Sequence[str], legend: str, width: int, height: int, steps: Steps
 ) -> stat.Panel:
     return (
-        _panel(stat.Panel(), title, about, unit, [(expr, legend)], width, height, instant=True)
+        _panel(stat.Panel(), title, about, unit, [(expr, legend) for expr in exprs], width, height, instant=True)
         .thresholds(_thresholds(steps))
         .color_mode(BigValueColorMode.VALUE)
         .graph_mode(BigValueGraphMode.NONE)
@@ -276,7 +285,7 @@ def node_histogram(title: str, about: str, expr: str) -> histogram.Panel:
 
 def repeated(panel: P, variable: str) -> P:
     """Return the panel, repeated side by side for each value of a variable."""
-    return panel.span(24).repeat(variable).repeat_direction("h").max_per_row(3)
+    return panel.span(24).repeat(variable).repeat_direction("h").max_per_row(4)
 
 
 def rows(title: str, about: str, unit: str, expr: str, columns: Mapping[str, str], width: int = 24) -> table.Panel:
@@ -289,13 +298,13 @@ def rows(title: str, about: str, unit: str, expr: str, columns: Mapping[str, str
             "includeByName": dict.fromkeys(columns, True),
         },
     )
-    return _table(title, about, expr, width, organize).override_by_field_type("number", [setting("unit", unit)])
+    return _table(title, about, [expr], width, organize).override_by_field_type("number", [setting("unit", unit)])
 
 
 def matrix(
     title: str,
     about: str,
-    expr: str,
+    cells: str | Sequence[str],
     heading: str,
     first: Sequence[str],
     absent: Literal["null", "zero"] = "null",
@@ -307,7 +316,7 @@ def matrix(
     Args:
         title: Its title.
         about: Its description.
-        expr: The cells. A column "Position" orders the rows, and is hidden. Without it, their names order them.
+        cells: One query or several. A hidden column "Position" orders the rows; without it, their names do.
         heading: Heading of the names of the rows.
         first: Columns that come before the others, in this order.
         absent: Value of a cell without a series.
@@ -326,7 +335,10 @@ def matrix(
     transformations = [DataTransformerConfig(id_val=name, options=options) for name, options in steps.items()]
     if sorts_columns:
         transformations.insert(0, DataTransformerConfig(id_val="sortBy", options={"sort": [{"field": "column"}]}))
-    panel = _table(title, about, f"max by (row, column) ({expr})", 24, *transformations).min_width(70)
+    exprs = [cells] if isinstance(cells, str) else cells
+    panel = _table(title, about, [f"max by (row, column) ({expr})" for expr in exprs], 24, *transformations).min_width(
+        70
+    )
     return panel.override_by_field_type("number", [setting("unit", "short"), setting("noValue", " ")])
 
 
@@ -338,12 +350,19 @@ def text_matrix(title: str, about: str, expr: str, heading: str) -> table.Panel:
         "organize": {"renameByName": {"row\\column": heading}},
     }
     transformations = (DataTransformerConfig(id_val=name, options=options) for name, options in steps.items())
-    return _table(title, about, f"max by (row, column, cell) ({expr})", 24, *transformations)
+    return _table(title, about, [f"max by (row, column, cell) ({expr})"], 24, *transformations)
 
 
-def _table(title: str, about: str, expr: str, width: int, *transformations: DataTransformerConfig) -> table.Panel:
-    panel = _panel(table.Panel(), title, about, "string", [], width, 8).transformations(list(transformations))
-    return panel.with_target(query(expr, instant=True, as_table=True).ref_id("A"))
+def _table(
+    title: str, about: str, exprs: Sequence[str], width: int, *transformations: DataTransformerConfig
+) -> table.Panel:
+    if len(exprs) == 1:
+        panel = _panel(table.Panel(), title, about, "string", [], width, 8).transformations(list(transformations))
+        return panel.with_target(query(exprs[0], instant=True, as_table=True).ref_id("A"))
+    # In the format "table", each query would have its own column of values.
+    joins = [DataTransformerConfig(id_val=name, options={}) for name in ("labelsToFields", "merge")]
+    panel = _panel(table.Panel(), title, about, "string", [(expr, "") for expr in exprs], width, 8, instant=True)
+    return panel.transformations([*joins, *transformations])
 
 
 def setting(name: str, value: object) -> DynamicConfigValue:
@@ -453,8 +472,12 @@ def _panel(
     panel = panel.title(title).description(about).datasource(SOURCE).unit(unit).span(width).height(height)
     panel = panel.no_value(NO_VALUE)
     for place, (expr, legend) in enumerate(queries):
-        panel = panel.with_target(query(expr, legend, instant=instant).ref_id(chr(ord("A") + place)))
+        panel = panel.with_target(query(expr, legend, instant=instant).ref_id(_to_query_id(place)))
     return panel
+
+
+def _to_query_id(place: int) -> str:
+    return chr(ord("A") + place)
 
 
 def _thresholds(steps: Steps) -> ThresholdsConfig:

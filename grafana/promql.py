@@ -51,6 +51,11 @@ def first_of(*exprs: str) -> str:
     return f"({' or on () '.join(exprs)})"
 
 
+def unless_any(expr: str, *others: str) -> str:
+    """Return the series of `expr` if none of the others has any."""
+    return f"({' unless on () '.join([expr, *others])})"
+
+
 def or_zero(expr: str) -> str:
     """Return 0 in place of no value, but only while the cluster is scraped."""
     return f"({expr} or 0 * {IS_SCRAPED})"

@@ -49,7 +49,8 @@ def empty_nodes(scope: str) -> stat.Panel:
     drawn = f"count({final_node_tasks(own)})"
     part = f'count_values("drawn", {drawn}) * on () group_left (ready) count_values("ready", {ready} > {drawn})'
     # Of a part of the nodes, the names would be arbitrary.
-    whole = f"unless on () {part}"
+    is_part = f"{ready} > {drawn}"
+    whole = f"unless on () {is_part}"
     return repeated(
         sentences(
             "Empty nodes: $arm",
@@ -57,13 +58,14 @@ def empty_nodes(scope: str) -> stat.Panel:
             any_of(
                 sentence(f"{count} == 0", "text", "none at the end"),
                 number_sentence(f"{count} > 0 {whole}", "blue", "$1 at the end:"),
-                number_sentence(f"{count} > 0 and on () {part}", "blue", "$1 at the end"),
-                sentence(f"topk({_NAMED}, {empty}) {whole}", "blue", "$1", "hostname"),
-                sentence(f"{count} > {_NAMED} {whole}", "blue", "and more"),
-                number_sentence(f"round({mean}, 0.1)", "text", "$1 on average"),
-                sentence(f'label_join({part}, "of", " of ", "drawn", "ready")', "yellow", "$1 nodes are drawn", "of"),
             ),
-            side_by_side=True,
+            number_sentence(f"{count} > 0 and on () {is_part}", "blue", "$1 at the end"),
+            sentence(f"topk({_NAMED}, {empty}) {whole}", "blue", "$1", "hostname"),
+            sentence(f"{count} > {_NAMED} {whole}", "blue", "and more"),
+            number_sentence(f"round({mean}, 0.1)", "text", "$1 on average"),
+            sentence(f'label_join({part}, "of", " of ", "drawn", "ready")', "yellow", "$1 nodes are drawn", "of"),
+            height=6,
+            size=13,
         ).no_value(ENDED),
         "arm",
     )

@@ -26,10 +26,11 @@ from promql import (
     any_of,
     final,
     first_of,
-    number_sentence,
+    fresh,
     sampled,
     sentence,
     stored,
+    unless_any,
     with_label,
 )
 
@@ -45,10 +46,12 @@ from boards.arms import (
     node_tasks,
     placements,
 )
+from swarmlab.laboratory.experiment.measures import OVERLOAD, describe_metric
 
 RUN = "run=${run:doublequote}"
 ARMS = f"{RUN},{CHOSEN}"
 _POSITIONS = final("swarmlab_arm_position", ARMS)
+_STORED_POSITIONS = stored("swarmlab_arm_position", RUN)
 _WAS_LIVE = f'last_over_time(swarmlab_arm_position{{{RUN},run="live"}}[$__range])'
 #: Only runs with jobs have this series.
 JOB_SHARES = "swarmlab_experiment_jobs_ratio"
@@ -77,7 +80,7 @@ _DIFFERENCE = ("Difference", "Diff. from", "Diff. to")
 _VALUE = ("Candidate", "Cand. from", "Cand. to")
 _WRAPPED = setting("custom.cellOptions", {"type": "auto", "wrapText": True})
 #: Measures in per cent that a run without a verdict may draw.
-_SHARES = "packing|overloaded_time|unserved_(cpu|memory|waiting)"
+_SHARES = ("packing", "imbalance_cpu", "imbalance_memory", "broken_affinity", *OVERLOAD)
 #: {measure that all arms have: its meaning}
 _MEASURES = {
     "imbalance_tasks": "0 is even",
@@ -109,17 +112,17 @@ def create_board() -> Dashboard:
         .annotation(annotation("Nodes that join", _node_events(leave=False), "blue"))
         .with_panel(verdict(*_unjudged_sentences()))
         .with_panel(results())
-        .with_panel(notes())
-        .with_panel(repeated(_judged_over_time(), "measure").max_per_row(4))
         .with_panel(loads(RUN))
         .with_panel(placements(RUN))
+        .with_panel(repeated(_judged_over_time(), "measure"))
+        .with_panel(notes())
         .with_panel(empty_nodes(RUN))
         .with_row(Row("Details"))
         .with_panel(conditions())
-        .with_panel(scorecard(_unjudged_cells()))
+        .with_panel(scorecard(*_unjudged_cells()))
         .with_panel(all_verdicts())
         .with_row(Row("At the end"))
-        .with_panel(repeated(_services(), "arm"))
+        .with_panel(repeated(_services(), "arm").max_per_row(1).height(9))
         .with_panel(
             repeated(
                 node_histogram(
@@ -128,7 +131,7 @@ def create_board() -> Dashboard:
                     final_node_tasks(f"{RUN},{THIS}"),
                 ).no_value(ENDED),
                 "arm",
-            )
+            ).max_per_row(2)
         )
         .with_row(Row("Over time"))
         .with_panel(
@@ -145,18 +148,20 @@ def create_board() -> Dashboard:
 
 
 def _judged_variable() -> QueryVariable:
-    judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes"')
-    not_zero = any_of(*(f"{end}_over_time(swarmlab_arm_measure{{{RUN}}}[$__range]) != 0" for end in ("max", "min")))
-    differs = stored(_MEASURE_POSITION, f'{RUN},judged="yes",verdict!="same"')
-    drawn = f"min by (measure) ({differs} and on (measure) {not_zero})"
-    # A metric of the whole run has no samples.
-    has_value = f"{stored('swarmlab_experiment_outcome', RUN)} != 0"
-    deciding = f"bottomk(1, min by (measure) ({judged} and on (measure) {has_value}))"
-    gated = "min by (measure) (" + stored(_MEASURE_POSITION, f'{RUN},gate!=""') + f" and on (measure) {has_value})"
+    """Return the variable `measure`: the metrics that have a graph, under their standard names."""
+    sampled_measures = f"last_over_time(swarmlab_arm_measure{{{RUN}}}[$__range])"
+    # Runs before 0.9.0 list no charts, and have the name only in a description.
+    judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes",verdict!="same"') + f" and on (measure) {sampled_measures}"
     others = f'last_over_time(swarmlab_arm_measure{{{RUN},measure!~"{"|".join(_MEASURES)}"}}[$__range])'
-    unjudged = f"(group by (measure) ({others}) unless on () {judged})"
-    found = first_of(any_of(drawn, deciding, gated), unjudged, with_label(ALWAYS, "measure", "packing"))
-    return with_all(ordered_variable("measure", "Metric", f"sort({found})", "measure"))
+    unjudged = unless_any(f"group by (measure) ({others})", stored(_INFO, RUN))
+    named = with_label(
+        first_of(f"({judged})", unjudged, with_label(ALWAYS, "measure", "packing")), "name", "$1", "measure"
+    )
+    named = _by_label(named, "name", "measure", {measure: describe_metric(measure) for measure in _SHARES})
+    named = _by_label(named, "name", "description", {".*, the (.*)": "$1"})
+    found = first_of(stored("swarmlab_experiment_chart_position", RUN), named)
+    variable = ordered_variable("measure", "Metric", f"sort(min by (measure, name) ({found}))", "measure")
+    return with_all(variable.regex('/measure="(?<value>[^"]*)", ?name="(?<text>[^"]*)"/'))
 
 
 def _node_events(*, leave: bool) -> str:
@@ -167,29 +172,16 @@ def _node_events(*, leave: bool) -> str:
     return with_label(f"group by (hostname) ({changed}) and on () {now} and on () {before}", "text", "$1", "hostname")
 
 
-def _by_severity(values: Mapping[str, int]) -> str:
-    """Return the sentence of each candidate, the worst first. `values` is {verdict: value of its series}."""
-    return any_of(
-        *(
-            "group by (summary) (" + stored(_INFO, f'{ARMS},verdict="{verdict}"') + f") * {values[verdict]}"
-            for verdict in _VERDICTS
-        )
-    )
+def _to_values(expr: str, values: Mapping[str, int]) -> str:
+    """Return the series with new values. `values` is {verdict: value}."""
+    known = any_of(*(with_label(f"vector({value})", "verdict", verdict) for verdict, value in values.items()))
+    return f"(0 * {expr} + on (verdict) group_left () {known})"
 
 
 def _unjudged_sentences() -> list[str]:
-    imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{ARMS},measure="imbalance_tasks"') + ")"
+    """Return the headlines of `sim run`. It cannot export them, since several files may make up one run."""
+    imbalances = "max by (title) (" + stored("swarmlab_arm_measure", f'{ARMS},measure="imbalance_tasks"') + ")"
     least = f"({imbalances} == scalar(min({imbalances})))"
-    signs = f"max by (measure) ({final('swarmlab_arm_objective', ARMS)})"
-    scores = f"(max by (title, measure) ({final('swarmlab_arm_measure', ARMS)}) * on (measure) group_left () {signs})"
-    best = f"({scores} == on (measure) group_left () max by (measure) ({scores}))"
-    tied = f"(count by (measure) ({best}) > 1)"
-    winners = f'label_join({best} unless on (measure) {tied}, "best", " has the best ", "title", "measure")'
-    by_objective = any_of(
-        sentence(winners, "blue", "$1 at the end.", "best"),
-        sentence(tied, "blue", "No arm has a better $1 than all others at the end.", "measure"),
-    )
-    other_objectives = final("swarmlab_arm_objective", f'{ARMS},measure!="imbalance_tasks"')
     return [
         sentence(
             f"{imbalances} and on () count({imbalances}) == 1",
@@ -197,45 +189,38 @@ def _unjudged_sentences() -> list[str]:
             "$1 is the only arm. 'swarmlab ab' and --shadow compare it with another strategy.",
             "title",
         ),
-        f"({by_objective} and on () {other_objectives})",
         sentence(f"count({least}) > 1", "blue", "No arm spreads the tasks more evenly than all others at the end."),
         sentence(least, "blue", "$1 spreads the tasks most evenly at the end.", "title"),
-        sentence(
-            _WAS_LIVE, "yellow", "No live cluster answers at the end of this time range. The graphs show the past."
-        ),
     ]
 
 
 def verdict(*unjudged: str) -> stat.Panel:
-    """Return the sentences of `ab`; without them, the first of `unjudged` that has a value."""
-    coloured = _by_severity({verdict: COLOURS.index(colour) for verdict, colour in _VERDICTS.items()})
-    verdicts = with_label(coloured, "text", "$1", "summary")
-    # Three sentences of two lines fit.
-    more = f"count({stored(_INFO, ARMS)}) - 2 > 1"
-    worst = f"({verdicts} and on (summary) bottomk(2, {_by_severity(_RANKS)}) and on () {more})"
-    rest = number_sentence(
-        more, "text", "There are $1 more candidates, none worse than these. See 'All verdicts' below."
-    )
-    colours: dict[str, Colour] = {**_VERDICTS, "none": "blue"}
-    headlines = (
-        sentence(stored(_LINES, f'{RUN},part="headline",verdict="{verdict}"'), colour, "$1", "text")
-        for verdict, colour in colours.items()
+    """Return the headline of `ab` or of the live clusters; for `sim run`, the first of `unjudged` with a value."""
+    colours = {verdict: COLOURS.index(colour) for verdict, colour in _VERDICTS.items()}
+    colours["none"] = COLOURS.index("blue")
+    # Runs of earlier versions have no headline, but a sentence for each candidate. The worst three fit.
+    summaries = with_label(stored(_INFO, RUN), "text", "$1", "summary")
+    headlines = first_of(stored(_LINES, f'{RUN},part="headline"'), summaries)
+    live = first_of(
+        sentence(fresh(f"swarmlab_arm_headline_info{{{RUN}}}"), "blue", "$1", "text"),
+        sentence(fresh(f"swarmlab_arm_position{{{RUN}}}"), "blue", "Clusters before 0.9.0 export no headline."),
+        sentence(
+            _WAS_LIVE, "yellow", "No live cluster answers at the end of this time range. The graphs show the past."
+        ),
+        sentence(
+            ALWAYS,
+            "yellow",
+            "No run at the end of this time range. Open the link that --grafana prints, or one under 'Other runs'.",
+        ),
     )
     return sentences(
         "Verdict",
-        "The headline of 'swarmlab ab'. Red: worse, or a run failed. Yellow: more seeds are needed. "
-        "Blue: as good, within the thresholds, or several candidates. Green: better.",
-        first_of(
-            any_of(*headlines),
-            any_of(worst, rest),  # Runs of earlier versions have no headline.
-            verdicts,
-            *unjudged,
-            sentence(
-                ALWAYS,
-                "yellow",
-                "No run at the end of this time range. Open the link that --grafana prints, or one under 'Other runs'.",
-            ),
-        ),
+        "The headline of 'swarmlab ab'. Red: worse, or a run failed. Yellow: inconclusive, or a trade-off. "
+        "Blue: as good, within the thresholds, or several candidates. Green: better. "
+        "'All verdicts' below lists each candidate.",
+        f"topk(3, max by (text) {_to_values(headlines, colours)})",
+        unless_any(first_of(*unjudged), stored(_INFO, RUN)),
+        unless_any(live, _STORED_POSITIONS, stored(_INFO, RUN)),
         height=4,
         size=16,
     )
@@ -249,9 +234,12 @@ def results() -> table.Panel:
     ordered = any_of(f"0 * ({is_objective})", texts)
     unjudged = with_label(with_label(ordered, "row", "$1 at the end", "measure"), "column", "$1", "title")
     about = "Each arm's mean over all seeds, and a candidate's change from the baseline with its confidence interval."
-    return text_matrix(
-        "Results", about, first_of(stored("swarmlab_experiment_cell_position", RUN), unjudged), "Metric"
-    ).height(8)
+    about += " With more than four arms, the changes are only in the scorecard."
+    return (
+        text_matrix("Results", about, first_of(stored("swarmlab_experiment_cell_position", RUN), unjudged), "Metric")
+        .height(11)
+        .override_by_field_type("string", [setting("noValue", " ")])
+    )
 
 
 def notes() -> stat.Panel:
@@ -262,7 +250,7 @@ def notes() -> stat.Panel:
         "Notes",
         "Likely bugs come first. The curves show the first seed.",
         first_of(f"({lines})", nothing),
-        height=4,
+        height=5,
         size=13,
     )
 
@@ -281,13 +269,14 @@ def conditions() -> stat.Panel:
             ),
             sentence(ALWAYS, "text", "A stored run appears a few seconds after its command has ended."),
         ),
+        height=5,
         size=14,
     )
 
 
 def all_verdicts() -> table.Panel:
     """Return the table of all candidates."""
-    ranks = _by_severity(_RANKS)
+    ranks = _to_values(stored(_INFO, ARMS), _RANKS)
     cells = any_of(with_label(ranks, "column", "Position"), with_label(ranks, "column", "Verdict"))
     no_verdict = with_label(with_label(ALWAYS, "summary", "Only 'swarmlab ab' gives verdicts."), "column", "Position")
     panel = matrix(
@@ -297,7 +286,7 @@ def all_verdicts() -> table.Panel:
         "Candidate",
         ["Position", "Verdict"],
     )
-    return _with_verdicts(panel.height(5), list(_VERDICTS.items())).override_by_name("Candidate", [_WRAPPED])
+    return _with_verdicts(panel.height(8), list(_VERDICTS.items())).override_by_name("Candidate", [_WRAPPED])
 
 
 def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> table.Panel:
@@ -309,8 +298,8 @@ def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> t
     return panel.override_by_name("Verdict", [*coloured, setting("custom.width", 230), setting("custom.align", "left")])
 
 
-def _judged_cells() -> str:
-    """Return the cells of a run of `ab`: a row for each candidate and each measure or gate."""
+def _judged_cells() -> list[str]:
+    """Return the queries for the cells of a run of `ab`: a row for each candidate and each measure or gate."""
 
     def column(expr: str, name: str) -> str:
         return with_label(expr, "column", name)
@@ -322,7 +311,7 @@ def _judged_cells() -> str:
         return stored("swarmlab_experiment_gate_figure", f'{RUN},of="{of}"')
 
     positions, outcomes = stored(_MEASURE_POSITION, ARMS), stored("swarmlab_experiment_outcome", RUN)
-    baseline = f"({outcomes} and on (arm) {stored('swarmlab_arm_position', RUN)} == 0)"
+    baseline = f"({outcomes} and on (arm) {_STORED_POSITIONS} == 0)"
     ratios, differences = (stored(f"swarmlab_experiment_difference{end}", RUN) for end in ("_ratio", ""))
     # From a baseline of 0, there is no relative change, and from one near 0 it says nothing.
     huge = stored("swarmlab_experiment_difference_ratio", f'{RUN},bound="mean"') + " >= 10"
@@ -330,14 +319,14 @@ def _judged_cells() -> str:
     judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes"')
     differs = f"({differences} != 0 and on (arm, measure) {judged} unless on (arm, measure) {ratios})"
     from_zero = f"{differences} and on (arm, measure) {differs}"
-    verdicts = (
-        "0 * " + stored(_MEASURE_POSITION, f'{RUN},judged="{counts}",verdict="{verdict}"') + f" + {value}"
-        for value, (counts, verdict, _, _) in enumerate(_CELLS)
-    )
+    verdicts = []
+    for counts in "yes", "no":
+        numbers = {verdict: value for value, (own, verdict, _, _) in enumerate(_CELLS) if own == counts}
+        verdicts.append(_to_values(stored(_MEASURE_POSITION, f'{RUN},judged="{counts}"'), numbers))
     price = (
         "0 * " + stored(_MEASURE_POSITION, f'{RUN},measure="moves",judged="no",verdict="worse"') + f" + {len(_CELLS)}"
     )
-    amounts = any_of(
+    amounts = (
         column(f"0 * {positions} + on (measure) group_left () {baseline}", "Baseline"),
         column(f"0 * {positions} + on (arm, measure) group_left () {outcomes}", "Candidate"),
         bounds(any_of(from_zero, figures("difference")), *_DIFFERENCE),
@@ -346,30 +335,30 @@ def _judged_cells() -> str:
     row = "on (arm, measure, gate)"
     # Shares are in per cent, as in the sentence of the verdict.
     factors = any_of("0 * " + stored(_MEASURE_POSITION, f'{RUN},percent="yes"') + " + 100", f"0 * {positions} + 1")
-    values = any_of(
+    values = (
         column(positions, "Position"),
         column(any_of(price, *verdicts), "Verdict"),
-        f"{amounts} * {row} group_left () {factors}",
+        *(f"{amount} * {row} group_left () {factors}" for amount in amounts),
         bounds(any_of(ratios, figures("share")), *_CHANGE),
     )
     rows = f'label_join({positions}, "row", ": ", "title", "description")'
     # With the metric in words, the name would not fit in its column.
     rows = f'label_replace({rows}, "row", "$1", "row", "(.*?), the .*")'
-    return f"({values} + {row} group_left (row) 0 * {rows})"
+    return [f"({value} + {row} group_left (row) 0 * {rows})" for value in values]
 
 
-def _unjudged_cells() -> str:
-    """Return the cells of a run without a verdict: a column for each arm."""
+def _unjudged_cells() -> list[str]:
+    """Return the queries for the cells of a run without a verdict: a column for each arm."""
     rows = {name: f"{name} at the end ({meaning})" for name, meaning in _MEASURES.items()}
     ends = _by_label(
         with_label(final("swarmlab_arm_measure", ARMS), "row", "$1 at the end", "measure"), "row", "measure", rows
     )
     # The columns have the order of their first cells.
-    first = f"0 * sort(max by (title) ({_POSITIONS})) + on (title) group_left (row) max by (title, row) ({ends}"
-    first += f" and on (measure) {with_label(ALWAYS, 'measure', 'moves')})"
+    moves = final("swarmlab_arm_measure", f'{ARMS},measure="moves"')
+    first = with_label(f"0 * sort(max by (title) ({_POSITIONS})) + max by (title) ({moves})", "row", rows["moves"])
     whole = f"{stored('swarmlab_experiment_outcome', RUN)} + on (arm) group_left (title) 0 * {_POSITIONS}"
-    cells = any_of(first, ends, with_label(whole, "row", "$1 of the whole run", "measure"))
-    return with_label(cells, "column", "$1", "title")
+    cells = (first, ends, with_label(whole, "row", "$1 of the whole run", "measure"))
+    return [with_label(one, "column", "$1", "title") for one in cells]
 
 
 def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> str:
@@ -379,17 +368,17 @@ def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> st
     return expr
 
 
-def scorecard(unjudged: str) -> table.Panel:
+def scorecard(*unjudged: str) -> table.Panel:
     """Return the table of the metrics. `unjudged` are its cells in a run without a verdict."""
     panel = matrix(
         "Scorecard",
         "For 'ab': means over all seeds, thresholds or judged metrics first. The relative change is a share of the "
         "baseline, and its true value lies in the interval; from a baseline near 0, a judged metric has a difference. "
         "A threshold has the interval that decides it. Otherwise: each arm.",
-        first_of(_judged_cells(), unjudged),
+        [*_judged_cells(), *(unless_any(cells, stored(_MEASURE_POSITION, ARMS)) for cells in unjudged)],
         "Metric",
         ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
-    ).height(6)
+    ).height(12)
     return (
         _with_verdicts(panel, [*((text, colour) for _, _, text, colour in _CELLS), _PRICE])
         .override_by_name("Metric", [setting("custom.minWidth", 260), _WRAPPED])
@@ -423,28 +412,23 @@ def _by_arm(measure: str) -> str:
 
 def over_time(measure: str, about: str, title: str) -> timeseries.Panel:
     """Return the graph of a measure, with a line for each arm."""
-    return steps_by_arm(title, about, _by_arm(measure))
+    return steps_by_arm(title, about, _by_arm(measure), _STORED_POSITIONS)
 
 
 def _judged_over_time() -> timeseries.Panel:
     """Return the graph of the variable `measure`. Shares are in per cent, as in the sentence of the verdict."""
     is_share = any_of(
         stored(_MEASURE_POSITION, f'{RUN},measure="$measure",percent="yes"'),
-        sampled("swarmlab_arm_measure", f'{RUN},measure="$measure",measure=~"{_SHARES}"'),
+        sampled("swarmlab_arm_measure", f'{RUN},measure="$measure",measure=~"{"|".join(_SHARES)}"'),
     )
-    outcomes = stored("swarmlab_experiment_outcome", f'{RUN},measure="$measure"')
-    whole = f"max by (title) ({outcomes} + on (arm) group_left (title) 0 * {stored('swarmlab_arm_position', ARMS)})"
-    has_curve = stored("swarmlab_arm_measure", f'{RUN},measure="$measure"')
-    values = any_of(
-        _by_arm("$measure"), with_label(f"{whole} unless on () {has_curve}", "title", "whole run: $1", "title")
-    )
-    shares = with_label(f"{values} and on () {is_share}", "title", "$1, in %", "title")
+    values = _by_arm("$measure")
+    shares = with_label(f"{values} and on () {is_share}", "suffix", ", in %")
     about = (
-        "A judged metric in which the arms differ, at the first seed, the deciding one first. A metric of the whole "
-        "run is a level line at its mean over all seeds. Without a verdict: overload and custom metrics, "
-        "or else packing."
+        "A judged metric at the first seed, beginning with those of the headline. Totals of a whole run are only in "
+        "the tables. Without a verdict: overload and custom metrics, or else packing."
     )
-    panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01, None).axis_soft_min(0)
+    panel = steps_by_arm("${measure:text}", about, first_of(shares, values), _STORED_POSITIONS, 0.01, None)
+    panel = panel.axis_soft_min(0)
     return panel.override_by_regexp(".*, in %", [setting("unit", "percentunit")])
 
 

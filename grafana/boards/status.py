@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable
 from panels import CLUSTER_TAG, board, ordered_variable, sentences, window_variable
-from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence, sentence
+from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence, sentence, unless_any
 
 _UP = 'up{job="swarmlab",@}'
 TARGETS = fresh(_UP)
@@ -42,7 +42,7 @@ def cluster_board(
     status = sentences(
         "Status",
         "Whether Prometheus receives the series of this cluster, at the end of the time range.",
-        _status(attached, kubernetes, note),
+        *_status(attached, kubernetes, note),
     )
     return board(uid, title, about, [clusters, *variables, window_variable()], CLUSTER_TAG).with_panel(status)
 
@@ -52,39 +52,47 @@ def present(name: str) -> str:
     return f"max by (hostname) ({name}{{@}} unless on (node) swarmlab_node_down{{@}} == 1)"
 
 
-def _status(attached: str, kubernetes: str, note: str) -> str:
+def _status(attached: str, kubernetes: str, note: str) -> list[str]:
+    """Return queries of which exactly one has sentences."""
     down = f"count({TARGETS} == 0)"
     # After a restart, Prometheus has no targets of a cluster that has ended.
-    silent = f"last_over_time({_UP}[$__range]) unless on () {TARGETS} == 1"
-    return first_of(
-        any_of(
-            sentence(silent, "red", "This cluster does not answer. The graphs show its past."),
-            sentence(
-                silent,
-                "red",
-                "If it still runs, check its --metrics address and the firewall. Otherwise choose another cluster.",
-            ),
-        ),
+    was_target = f"last_over_time({_UP}[$__range])"
+    silent = unless_any(was_target, f"{TARGETS} == 1")
+    connected, acting = "swarmlab_attach_connected{@}", "swarmlab_kubernetes_acting{@}"
+    leaderless = unless_any(TARGETS, IS_SCRAPED)
+    has_problem = any_of(silent, f"{connected} == 0", down, leaderless)
+    ended = any_of(
+        sentence(silent, "red", "This cluster does not answer. The graphs show its past."),
         sentence(
-            "swarmlab_attach_connected{@} == 0 and on () last_over_time(swarmlab_kubernetes_acting{@}[$__range])",
+            silent,
+            "red",
+            "If it still runs, check its --metrics address and the firewall. Otherwise choose another cluster.",
+        ),
+    )
+    problem = first_of(
+        sentence(
+            f"{connected} == 0 and on () last_over_time({acting}[$__range])",
             "red",
             "'swarmlab attach' runs, but the API server of Kubernetes does not answer. 'swarmlab doctor' shows why.",
         ),
         sentence(
-            "swarmlab_attach_connected{@} == 0",
+            f"{connected} == 0",
             "red",
             "'swarmlab attach' runs, but its Docker Swarm does not answer. Check 'docker node ls' on that manager.",
         ),
         number_sentence(
             down, "red", "Targets that are down: $1. The dashboard 'Cluster and control plane' names them."
         ),
-        sentence(
-            f"{TARGETS} unless on () {IS_SCRAPED}", "red", "No leader is scraped, so the cluster's state is unknown."
-        ),
-        *([note] if note else []),
-        sentence("swarmlab_kubernetes_acting{@}", "blue", f"An attached Kubernetes cluster. {kubernetes}"),
-        sentence("swarmlab_attach_connected{@}", "blue", f"An attached Docker Swarm. {attached}"),
-        number_sentence(f"count({TARGETS})", "green", "All targets answer: $1."),
+        sentence(leaderless, "red", "No leader is scraped, so the cluster's state is unknown."),
+    )
+    notes = [note] if note else []
+    special = first_of(
+        *notes,
+        sentence(acting, "blue", f"An attached Kubernetes cluster. {kubernetes}"),
+        sentence(connected, "blue", f"An attached Docker Swarm. {attached}"),
+    )
+    healthy = number_sentence(f"count({TARGETS})", "green", "All targets answer: $1.")
+    without_targets = first_of(
         sentence('swarmlab_nodes{@,run!=""}', "blue", "A simulated run, in its virtual time."),
         sentence(IS_SCRAPED, "yellow", "The series do not come from the job 'swarmlab', so its targets are unknown."),
         any_of(
@@ -101,3 +109,11 @@ def _status(attached: str, kubernetes: str, note: str) -> str:
             ),
         ),
     )
+    is_special = any_of(*notes, acting, connected)
+    return [
+        ended,
+        unless_any(problem, silent),
+        unless_any(special, has_problem),
+        unless_any(healthy, has_problem, is_special),
+        unless_any(without_targets, was_target, TARGETS, is_special),
+    ]

@@ -68,7 +68,7 @@ class ComparisonResult:
     #: A dictionary for each candidate, baseline and metric: `arm`, `baseline_arm`, and the JSON report's `effects`
     #: fields.
     rows: list[dict[str, Any]]
-    #: A dictionary for each run, with `arm`, `seed` and all metrics.
+    #: A dictionary for each run, with `arm`, `seed` and all metrics. Only the decision times depend on the machine.
     runs: list[dict[str, Any]]
     #: The notes below the table of `ab`.
     notes: tuple[str, ...]
@@ -202,7 +202,9 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: 
         report = trial.run(backend)
     if folder:
         folder.finish()
-    result = _to_result(with_advice(report, trial, own.catalog).for_readers(), backend.reused)
+    outcomes = {arm.name: trial.outcomes(arm.name) for arm in plan.arms}
+    report = with_advice(report, trial, own.catalog).with_decision_times(outcomes)
+    result = _to_result(report.for_readers(), backend.reused)
     if report.interrupted:
         raise ComparisonInterrupted(result)
     runs = [run for arm in plan.arms for run in trial.outcomes(arm.name).values()]

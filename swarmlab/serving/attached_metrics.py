@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from swarmlab.control_plane.node import DecisionCore
+from swarmlab.framework.metrics.arm_sample import with_headline_series
 from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.framework.store import Snapshot
 from swarmlab.serving.http import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
@@ -28,7 +29,9 @@ def attached_source(
         own: MetricsSnapshot = {**process_metrics(), "swarmlab_attach_connected": {(): int(not error())}}
         if error():
             return own  # The last state would look healthy for as long as the cluster does not answer.
-        return merge_snapshots(own, core.metrics_snapshot(), lab_service.metrics_snapshot(), more())
+        return with_headline_series(
+            merge_snapshots(own, core.metrics_snapshot(), lab_service.metrics_snapshot(), more())
+        )
 
     return MetricsSource(read, lambda: {check: error()})
 

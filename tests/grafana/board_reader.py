@@ -125,6 +125,8 @@ class OpenBoard:
         self.board = BOARDS[name]
         #: {variable: its options}
         self.options: dict[str, list[str]] = {}
+        #: {option: its text, if it has another}
+        self._texts: dict[str, str] = {}
         #: {variable: its value}, and the variables whose value is a regular expression.
         self._values: dict[str, str] = {}
         self._patterns: set[str] = set()
@@ -136,7 +138,8 @@ class OpenBoard:
         for panel in panels(self.board):
             over = panel.get("repeat")
             for local in [{over: value} for value in self.options[over] or [""]] if over else [{}]:
-                self.panels[Template(panel["title"]).safe_substitute(self._values | local)] = panel, local
+                title = panel["title"].replace(f"${{{over}:text}}", self._texts.get(local.get(over, ""), ""))
+                self.panels[Template(title).safe_substitute(self._values | local)] = panel, local
 
     @classmethod
     def of_link(cls, server: Prometheus, link: str) -> "OpenBoard":
@@ -158,7 +161,10 @@ class OpenBoard:
         else:
             result = self._server.ask("query", query=text.removeprefix("query_result"), time=self._end)["result"]
             lines = (",".join(f'{key}="{value}"' for key, value in one["metric"].items()) for one in result)
-            options = [found[1] for line in lines if (found := re.search(variable["regex"].strip("/"), line))]
+            pattern = variable["regex"].strip("/").replace("(?<", "(?P<")
+            matches = [found for line in lines if (found := re.search(pattern, line))]
+            options = [found[1] for found in matches]
+            self._texts |= {found[1]: found["text"] for found in matches if "text" in found.groupdict()}
         self.options[name] = options
         assert chosen is None or chosen in options, f"{name} has no option {chosen!r}: {options}"
         if variable.get("includeAll"):
@@ -209,7 +215,23 @@ class OpenBoard:
 
     def empty_panels(self) -> set[str]:
         """Return the titles of the panels with a query that has no value, except those that need measured tasks."""
-        return {title for title in self.panels if not all(self._queries(title)) and not title.endswith(_MEASURED)}
+        return {title for title in self.panels if self._lacks_a_value(title) and not title.endswith(_MEASURED)}
+
+    def _lacks_a_value(self, title: str) -> bool:
+        """Queries with the same legend are parts of one result."""
+        legends = [target["legendFormat"] for target in self.panels[title][0]["targets"]]
+        return set(legends) != {legend for legend, found in zip(legends, self._queries(title), strict=True) if found}
+
+    def line_colours(self, title: str) -> dict[str, str]:
+        """Return {arm: colour} for the lines of a graph that have a fixed colour."""
+        panel = self.panels[title][0]
+        fixed = {
+            one["matcher"]["options"]: one["properties"][0]["value"]["fixedColor"]
+            for one in panel["fieldConfig"]["overrides"]
+            if one["matcher"]["id"] == "byFrameRefID"
+        }
+        lines = dict(zip((target["refId"] for target in panel["targets"]), self._queries(title), strict=True))
+        return {line.labels["title"]: colour for query, colour in fixed.items() for line in lines[query]}
 
     def annotations(self, name: str) -> list[ShownSeries]:
         [mark] = [mark for mark in self.board["annotations"]["list"] if mark["name"] == name]

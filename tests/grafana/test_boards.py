@@ -121,3 +121,22 @@ def test_a_board_of_a_cluster_adds_no_other_cluster(name: str) -> None:
         for target in panel["targets"]:
             for selector in re.findall(r"\b(?:swarmlab_\w+|process_\w+|up(?=\{))(?:\{[^}]*\})?", target["expr"]):
                 assert 'cluster="$cluster"' in selector, f"{panel['title']}: {selector}"
+
+
+@each_board
+def test_no_query_has_more_than_2000_characters(name: str) -> None:
+    board = BOARDS[name]
+    queries = [target["expr"] for panel in panels(board) for target in panel["targets"]]
+    queries += [one["query"]["query"] for one in board["templating"]["list"] if one["type"] == "query"]
+    queries += [one["expr"] for one in board["annotations"].get("list", [])]
+    assert max(map(len, queries)) <= 2000
+
+
+def test_four_placements_in_a_row_follow_the_table() -> None:
+    assert [(panel["title"], panel.get("maxPerRow")) for panel in panels(BOARDS["compare"])][:5] == [
+        ("Verdict", None),
+        ("Results", None),
+        ("$load on each node: $arm", 4),
+        ("Tasks on each node: $arm", 4),
+        ("${measure:text}", 4),
+    ]

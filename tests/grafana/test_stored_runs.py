@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from swarmlab.cli.laboratory import grafana_folder
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.reports.chart import ARMS
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
 REJOIN = str(SCENARIOS / "rejoin.yml")
@@ -96,7 +97,7 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
         # One scale: both pictures have the highest value of all.
         assert spread[0].values == binpack[0].values
         assert len(spread[0].values) == 1
-        assert board.last("packing").keys() == {"spread (baseline), in %", "binpack, in %"}
+        assert board.last("packing density").keys() == {"spread (baseline), in %", "binpack, in %"}
         assert max(spread[0].values.values()) >= max(max(row.values.values()) for row in spread[1:] + binpack[1:])
 
 
@@ -168,6 +169,21 @@ def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
         verdicts = [verdict_of(board, "All verdicts", cells) for _, cells in ordered_rows(board, "All verdicts")]
         assert verdicts == ["failed", "worse", "better", "better"]
         assert ordered_rows(board, "Scorecard")[0][0].startswith("spread: packing")
+        colours = dict(zip(("random (baseline)", "binpack", "first-fit", "spread"), ARMS, strict=False))
+        assert board.line_colours("packing density") == board.line_colours("Moves") == colours
+
+
+@needs_prometheus
+@pytest.mark.parametrize("missing", ["chart", "(chart|line|cell)"])
+def test_a_run_without_the_series_of_later_releases_is_shown(tmp_path: Path, missing: str) -> None:
+    link = store(*AB, "--candidate", "rebalance", "--workload", REJOIN)
+    [stored] = Path("grafana/runs").iterdir()
+    stored.write_text(re.sub(f"(?m)^.*swarmlab_experiment_{missing}_position.*\n", "", stored.read_text()))
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        [(headline, colour)] = board.colours("Verdict").items()
+        assert (headline.startswith("rebalance is better than"), colour) == (True, "green")
+        assert len(board.series("task imbalance")) == 2
 
 
 @needs_prometheus
@@ -390,8 +406,9 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
         assert board.options["load"] == ["Usage", "Reservation"]
         assert sorted(board.last("Usage on each node: binpack").values()) == [0, 1.5]
         assert sorted(board.colours("Usage on each node: binpack").values()) == ["#d9d9d9", "red"]
-        assert list(board.panels)[:5] == ["Verdict", "Results", "Notes", "cold", "whole"]
-        assert (board.last("cold")["binpack"], board.last("whole")["whole run: binpack"]) == (-2, 7)
+        assert board.options["measure"] == ["cold"], "a total has no graph"
+        assert board.last("cold")["binpack"] == -2
+        assert [one.labels["cell"][0] for one in board.series("Results") if "whole" in one.labels["row"]] == ["7", "7"]
 
 
 @needs_prometheus

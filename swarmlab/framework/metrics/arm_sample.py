@@ -1,16 +1,19 @@
 """The series of one arm of a comparison. Simulated runs, live clusters and their shadows export the same ones."""
 
+import math
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
 from swarmlab import api
 from swarmlab.framework.metrics.catalogue import short_cluster_id
-from swarmlab.framework.metrics.registry import Labels
+from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
 
 #: Value of the label `run` for a live cluster.
 LIVE = "live"
 #: First word of the series of arms.
 ARM_PREFIX = "swarmlab_arm_"
+#: The objective of arms that declare none.
+_BALANCE = "imbalance_tasks"
 #: Characters that Grafana does not escape in all queries.
 _PLAIN = str.maketrans({"\\": "/", '"': "'", "\n": " "})
 
@@ -66,3 +69,35 @@ class ArmSample(api.Value, frozen=True, kw_only=True):
                 for node, tasks in nodes.items()
             },
         }
+
+
+def with_headline_series(snapshot: MetricsSnapshot) -> MetricsSnapshot:
+    """Return the series of a live cluster and its shadows, with a headline that names the best arms."""
+    #: {measure: {title of an arm: value}}
+    values: dict[str, dict[str, float]] = {}
+    for (_, _, title, measure), value in snapshot.get("swarmlab_arm_measure", {}).items():
+        assert not isinstance(value, Distribution)
+        if not math.isnan(value):
+            values.setdefault(measure, {})[title] = value
+    if _BALANCE not in values:  # Only a leader has arms.
+        return snapshot
+    signs = {labels[-1]: sign for labels, sign in snapshot.get("swarmlab_arm_objective", {}).items()}
+    objectives = sorted(signs.keys() & values.keys()) or [_BALANCE]
+    first, *others = values[_BALANCE]
+    if others:
+        text = " ".join(_name_best_arm(name, values[name], wants_more=signs.get(name) == 1) for name in objectives)
+    else:
+        text = f"{first} has no shadow strategy to compare with. 'swarmlab shadow set NAME' starts one."
+    return {**snapshot, "swarmlab_arm_headline_info": {(LIVE, text): 1}}
+
+
+def _name_best_arm(measure: str, values: Mapping[str, float], *, wants_more: bool) -> str:
+    best = max(values.values()) if wants_more else min(values.values())
+    winner, *ties = (title for title, value in values.items() if value == best)
+    if measure == _BALANCE and not wants_more:
+        if ties:
+            return "No arm spreads the tasks more evenly than all others at the end."
+        return f"{winner} spreads the tasks most evenly at the end."
+    if ties:
+        return f"No arm has a better {measure} than all others at the end."
+    return f"{winner} has the best {measure} at the end."

@@ -454,6 +454,13 @@ _DEFINITIONS = {
             unit="",
             shown_by="arm",
         ),
+        "swarmlab_arm_headline_info": _series(
+            "Always 1; the label names the best arm of a live cluster and its shadows. Simulations do not export it",
+            RUN,
+            Label("text", of="sentences of the dashboard's headline"),
+            unit="",
+            shown_by="arm",
+        ),
         "swarmlab_arm_node_tasks": _series(
             "Tasks on the node, for at most 200 nodes. Empty nodes that accept no tasks are left out",
             RUN,
@@ -508,6 +515,14 @@ _DEFINITIONS = {
             Label("row", of="names of metrics and thresholds"),
             Label("column", of="titles of the arms"),
             Label("cell", of="mean, change and verdict as text"),
+            unit="",
+            shown_by="run",
+        ),
+        "swarmlab_experiment_chart_position": _series(
+            "Position of a metric's graph on the dashboard",
+            RUN,
+            MEASURE,
+            Label("name", of="standard names of the metrics"),
             unit="",
             shown_by="run",
         ),

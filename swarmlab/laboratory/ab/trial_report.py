@@ -12,6 +12,7 @@ from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
 )
+from swarmlab.laboratory.experiment.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult
 from swarmlab.laboratory.traces.notes import (
@@ -165,6 +166,15 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
         """Return a copy with these notes, also in the fields that have only their texts."""
         texts, of_plugins = tuple(map(str, notes)), select_texts(notes, ABOUT_PLUGINS)
         return replace(self, coded_notes=tuple(notes), notes=texts, plugin_notes=of_plugins)
+
+    def with_decision_times(self, outcomes: Mapping[str, Mapping[int, RunResult]]) -> "TrialReport":
+        """Return a copy whose runs also have the decision times in {arm: {seed: result}}."""
+        runs = []
+        for run in self.runs:
+            result = outcomes[run.arm].get(run.seed)
+            times = {name: result.metrics[name] for name in DECISION_TIMES if result and name in result.metrics}
+            runs.append(replace(run, metrics={**run.metrics, **times}))
+        return replace(self, runs=tuple(runs))
 
     def for_readers(self) -> "TrialReport":
         """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""

@@ -8,8 +8,10 @@ from typing import Literal, NamedTuple
 
 from swarmlab import api
 
+#: The median and the 99th percentile of a scheduling round.
+DECISION_TIMES = ("decision_ms_p50", "decision_ms_p99")
 #: Metrics that depend on the machine. They are reported, but never judged.
-ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
+ADVISORY = frozenset({*DECISION_TIMES, "run_seconds"})
 #: Metrics of `PackingEstimate`, whose cost is a third of a short run.
 ESTIMATES = ("compaction", "inflation")
 #: The imbalance of the tasks per unit of capacity. Only runs on unequal nodes have it.

@@ -4,6 +4,7 @@ Pages do without matplotlib, since importing it and drawing a report takes longe
 """
 
 import math
+import textwrap
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import Literal, NamedTuple
@@ -70,6 +71,16 @@ class ChartGrid(NamedTuple):
     @property
     def rows(self) -> int:
         return -(-len(self.charts) // self.columns)
+
+
+def arm_colour(position: int) -> str:
+    """Return the colour of an arm in all charts. Only the first arm is grey."""
+    return ARMS[1 + (position - 1) % (len(ARMS) - 1)] if position else ARMS[0]
+
+
+def wrap_label(name: str, width: int) -> str:
+    """Return the whole name in lines of at most `width` characters."""
+    return textwrap.fill(name, width, break_on_hyphens=False)
 
 
 def number_axis(low: float, high: float, label: str = "") -> ChartAxis:

@@ -9,7 +9,7 @@ from html import escape
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, ChartGrid, ChartMark
+from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, ChartGrid, ChartMark, wrap_label
 
 #: Units of an inch, of the width of a character, and of the height of a line of text.
 _INCH, _LETTER, _LINE = 100, 6.6, 16
@@ -22,17 +22,26 @@ _THEMED = {INK: "var(--ink)", FAINT: "var(--faint)"}
 def to_svg(grid: ChartGrid) -> str:
     """Return the element. All charts have the same margins, so that their axes are aligned."""
     width, charts = grid.width * _INCH / grid.columns, grid.charts
-    left = 26 + _LETTER * max((len(text) for chart in charts for text in chart.y.ticks.values()), default=0)
+    ticks = "\n".join(text for chart in charts for text in chart.y.ticks.values())
+    left = 26 + _LETTER * max(map(len, ticks.split("\n")))
+    charts = [chart._replace(title=wrap_label(chart.title, int(width / _LETTER) - 1)) for chart in charts]
+    extra = _LINE * max((chart.title.count("\n") for chart in charts), default=0)
     legends = [_legend(chart, left, width) for chart in charts]
+    common, common_lines = "", 0
+    if grid.columns > 1 and len(set(legends)) == 1:
+        common, common_lines = _legend(charts[0], left, grid.width * _INCH)
+        legends = [("", 0)] * len(charts)
     height = grid.row_height * _INCH
-    pitch = height + max((lines for _, lines in legends), default=0) * _LINE
-    parts = [f'<svg viewBox="0 0 {grid.width * _INCH:g} {grid.rows * pitch:g}" role="img" font-size="11"']
+    pitch = extra + height + max((lines for _, lines in legends), default=0) * _LINE
+    bottom = grid.rows * pitch
+    parts = [f'<svg viewBox="0 0 {grid.width * _INCH:g} {bottom + common_lines * _LINE:g}" role="img" font-size="11"']
     parts.append(' fill="var(--ink)">')
     for place, (chart, (legend, _)) in enumerate(zip(charts, legends, strict=True)):
         row, column = divmod(place, grid.columns)
-        parts += [f'<g transform="translate({column * width:g} {row * pitch:g})">', *_chart(chart, left, width, height)]
+        parts.append(f'<g transform="translate({column * width:g} {row * pitch + extra:g})">')
+        parts += _chart(chart, left, width, height)
         parts.append(f'<g transform="translate(0 {height:g})">{legend}</g></g>')
-    return "".join([*parts, "</svg>"])
+    return "".join([*parts, f'<g transform="translate(0 {bottom:g})">{common}</g></svg>'])
 
 
 def _chart(chart: Chart, left: float, width: float, height: float) -> Iterator[str]:
@@ -40,7 +49,9 @@ def _chart(chart: Chart, left: float, width: float, height: float) -> Iterator[s
     top, right = 26, width - 16
     is_slanted = longest * len(chart.x.ticks) > right - left
     bottom = height - 22 - _LINE * bool(chart.x.label) - (longest / 2 if is_slanted else 0)
-    yield _text(min(left, max(0, width - _LETTER * len(chart.title))), top - 8, chart.title, "start")
+    title = chart.title.split("\n")
+    indent = min(left, width - _LETTER * max(map(len, title)))
+    yield _text(indent, top - 8 - _LINE * (len(title) - 1) / 2, chart.title, "start")
     for x, text in zip(_scale(chart.x, list(chart.x.ticks), left, right), chart.x.ticks.values(), strict=True):
         yield _mark(ChartMark((x, x), (top, bottom), FAINT, width=0.3))
         yield _text(x, bottom + 14, text, "end", -30) if is_slanted else _text(x, bottom + 14, text)
@@ -91,8 +102,13 @@ def _legend(chart: Chart, left: float, width: float) -> tuple[str, int]:
 
 
 def _text(x: float, y: float, text: str, anchor: str = "middle", angle: int = 0) -> str:
-    place = f'transform="translate({x:.1f} {y:.1f}) rotate({angle})" text-anchor="{anchor}"'
-    return f"<text {place}>{escape(text)}</text>" if text else ""
+    """Return the lines of a text, with `y` in their middle."""
+    lines, parts = text.splitlines(), []
+    for number, line in enumerate(lines):
+        own = y + _LINE * (number - (len(lines) - 1) / 2)
+        place = f'transform="translate({x:.1f} {own:.1f}) rotate({angle})" text-anchor="{anchor}"'
+        parts.append(f"<text {place}>{escape(line)}</text>")
+    return "".join(parts)
 
 
 def _to_png(image: NDArray[np.uint8]) -> bytes:

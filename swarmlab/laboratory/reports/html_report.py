@@ -1,5 +1,6 @@
 """HTML report: the verdict, a playable picture or Gantt chart, tables and plots; one file that loads nothing else."""
 
+import math
 from collections.abc import Mapping, Sequence
 from html import escape
 from itertools import islice
@@ -15,7 +16,7 @@ from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, withou
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_svg
 from swarmlab.laboratory.reports.gantt import gantt_html
-from swarmlab.laboratory.reports.mean_charts import bar_chart, describe_means
+from swarmlab.laboratory.reports.mean_charts import bar_chart, choose_chart_metrics, describe_means, measure_bars
 from swarmlab.laboratory.reports.overview import ReportOverview, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
@@ -39,7 +40,9 @@ if TYPE_CHECKING:
 #: Number of arms with a Gantt chart.
 _MOST_CHARTS = 4
 #: Number of metrics with a bar chart.
-_MOST_BARS = 3
+_MOST_BARS = 4
+#: Number of arms whose placements stand side by side.
+_MOST_COLUMNS = 4
 _FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
 _STYLE = """
 :root { color-scheme: light dark; --ink: #22272e; --faint: #b3bac4; --paper: #ffffff; --card: #f5f6f8;
@@ -72,7 +75,8 @@ th { font-weight: 600; } td { vertical-align: top; }
 .verdict { font-weight: 600; }
 .better, .passed { color: var(--better); } .worse, .failed { color: var(--worse); }
 .inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
-.note { color: var(--same); }
+.note { color: var(--same); } p.note { overflow-wrap: anywhere; }
+.overview td { white-space: normal; } .overview b { white-space: nowrap; }
 summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
 @media (max-width: 46rem) { .scene { height: 96rem; } }
 @media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
@@ -92,7 +96,7 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
     title = f"{_title(report)}: {verdict}"
     curves = _sweep_curves([report], [""]) if len(report.comparisons) > 1 else []
     head = _overview(_title(report), verdict, to_overview(report))
-    return to_document(title, [*head, *_winners(report), *curves, *_body(report, outcomes, scene)])
+    return to_document(title, [*head, *_body(report, outcomes, scene, [*curves, *_winners(report)])])
 
 
 def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
@@ -126,7 +130,7 @@ def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
     return [
         f"<h1>{escape(title)}{word}</h1>",
         f"<p>{'<br>'.join(map(escape, overview.headline))}</p>",
-        f"<div class=table><table><tr><th>metric{head}{rows}</table></div>" if rows else "",
+        f"<div class=table><table class=overview><tr><th>metric{head}{rows}</table></div>" if rows else "",
         f"<p class=note>{escape(overview.caption)}</p>",
         f"<ul>{''.join(f'<li>{escape(note)}' for note in overview.notes)}</ul>" if overview.notes else "",
     ]
@@ -167,17 +171,21 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
         islice(((arm, runs[seeds[0]]) for arm, runs in arms.items() if runs[seeds[0]].periods), _MOST_CHARTS)
     )
     parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
-    waits = run_charts.wait_chart({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
+    waits = run_charts.wait_chart(
+        {arm: [runs[seed] for seed in seeds if arm in arms] for arm, runs in outcomes.items()}
+    )
     where = f"{len(seeds)} seeds" if len(seeds) > 1 else f"seed {seeds[0]}"
     parts += [f"<h2>Waits at {where}</h2>", _plot(waits)]
     return parts
 
 
-def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str") -> list[str]:
-    """Return the pictures of the runs, and all else in a collapsed section."""
-    # Runs of another version may have no series.
-    runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
-    top, bottom = _curves(report, runs) if runs else ([], [])
+def _body(
+    report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str", more: Sequence[str] = ()
+) -> list[str]:
+    """Return the pictures of the runs, `more` below the first ones, and all else in a collapsed section."""
+    # Runs of another version may have no series. Their arm stays, since its position decides the colours.
+    runs = {arm: [run for run in found.values() if run.at] for arm, found in outcomes.items()}
+    top, bottom = _curves(report, runs) if any(runs.values()) else ([], [])
     details = [
         f"<p{' class=worse' if gap.objection else ''}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
         *(f"<p>{escape(line)}</p>" for line in detail_lines(report)),
@@ -189,10 +197,11 @@ def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], 
         _about(report),
     ]
     return [
+        *top,
+        *more,
         "<details><summary>Details: all metrics, seeds and notes</summary>",
         *details,
         "</details>",
-        *top,
         _picture(scene),
         *_jobs(outcomes),
     ]
@@ -200,32 +209,48 @@ def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], 
 
 def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tuple[list[str], list[str]]:
     """Return the plots over time: those that belong right below the verdict, and the others."""
-    firsts = {arm: found[0] for arm, found in runs.items()}
+    seeds = [{one.run.seed for one in found} for found in runs.values() if found]
+    seed = min(set.intersection(*seeds) or seeds[0])
+    firsts = {arm: one for arm, found in runs.items() for one in found if one.run.seed == seed}
     example = next(iter(firsts.values()))
-    deciding = run_charts.deciding_panels(report.comparisons, example)
+    metrics = choose_chart_metrics(report.comparisons)
+    deciding = run_charts.deciding_panels(metrics, example)
     # A single batch has only level lines.
     varying = [
         one for one in deciding if any(len(set(run.series.get(one.series[0], ()))) > 1 for run in firsts.values())
     ]
-    metrics = dict.fromkeys(name for one in report.comparisons for name in one.deciding_metrics)
-    bars = [bar_chart(report, name) for name in metrics if all(name not in one.series for one in varying)][:_MOST_BARS]
+    bars = ChartGrid([bar_chart(report, name) for name in metrics[:_MOST_BARS]], 0.7 + measure_bars(report))
     lines = "Lines are means over the seeds, bands show minimum and maximum."
-    nodes = f"At seed {min(one.run.seed for one in firsts.values())}. Of large clusters, only some nodes."
-
-    def section(title: str, note: str, grid: ChartGrid) -> str:
-        return f"<h2>{title}</h2><p class=note>{note}</p>{_plot(grid)}" if grid.charts else ""
-
+    placement, *other_placements = _placements(firsts, seed)
     top = [
-        section("Mean of each arm", describe_means(report), ChartGrid(bars, 0.8 + 0.25 * len(report.plan.arms))),
-        section("What decided", lines, run_charts.over_time_charts(runs, varying)),
-        section(
-            "Utilization of each node", f"CPU or memory, whichever is fuller. {nodes}", run_charts.usage_charts(firsts)
-        ),
+        placement,
+        _plot_section("Mean of each arm", describe_means(report), bars, 2),
+        _plot_section("What decided", lines, run_charts.over_time_charts(runs, varying), 2),
     ]
-    return top, [
-        section("Over time", lines, run_charts.over_time_charts(runs, run_charts.usual_panels(example, deciding))),
-        section("Tasks on each node", nodes, run_charts.heat_charts(firsts)),
+    usual = run_charts.over_time_charts(runs, run_charts.usual_panels(example, deciding))
+    return top, [*other_placements, _plot_section("Over time", lines, usual, 1)]
+
+
+def _placements(runs: Mapping[str, RunResult], seed: int) -> list[str]:
+    """Return the sections with heat maps of the nodes. The first is the most telling one that has all arms."""
+    note = f"At seed {seed}. Of large clusters, only some nodes."
+    of_loads = f"CPU or memory, whichever is fuller. {note}"
+    sections = [
+        ("Utilization of each node", of_loads, run_charts.load_charts(runs, "usage")),
+        ("Reserved share of each node", of_loads, run_charts.load_charts(runs, "reservation")),
+        ("Tasks on each node", note, run_charts.heat_charts(runs)),
     ]
+    sections.sort(key=lambda section: -len(section[2].charts))
+    return [_plot_section(*section, _MOST_COLUMNS) for section in sections]
+
+
+def _plot_section(title: str, note: str, grid: ChartGrid, most_columns: int) -> str:
+    """Return the charts in rows of about equal length; nothing if there are none."""
+    if not grid.charts:
+        return ""
+    rows = math.ceil(len(grid.charts) / most_columns)
+    grid = grid._replace(columns=math.ceil(len(grid.charts) / rows))
+    return f"<h2>{title}</h2><p class=note>{note}</p>{_plot(grid)}"
 
 
 def to_document(title: str, body: Sequence[str]) -> str:
@@ -262,12 +287,11 @@ def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str,
     if comparison.others:
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
     if comparison.seeds:
-        both = {arm: outcomes[arm] for arm in (comparison.baseline, comparison.candidate)}
         parts += [
             "<h3>Changes and their intervals</h3><p class=note>Metrics with * are not judged.</p>",
             _plot(run_charts.change_chart(comparison)),
             "<h3>Each seed</h3>",
-            _plot(run_charts.seed_charts(comparison, both)),
+            _plot(run_charts.seed_charts(comparison, outcomes)),
         ]
     return "\n".join(parts)
 

@@ -168,6 +168,6 @@ def _code(text: str) -> str:
 
 def _escaped(text: str) -> str:
     """Return the text without effects in Markdown or HTML, and without mentions of users."""
-    for sign in "\\`*_[]|~#@":
+    for sign in "\\`*_[]|~#$@":
         text = text.replace(sign, f"\\{sign}" if sign != "@" else "@\u200b")
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;").replace("\n", " ")

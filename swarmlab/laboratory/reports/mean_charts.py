@@ -1,29 +1,39 @@
 """Charts of each arm's mean with its confidence interval: bars for one workload, and lines for a sweep."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from statistics import fmean
 from typing import NamedTuple
 
+from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import margin_of_error
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_family, metric_info
 from swarmlab.laboratory.reports.chart import (
-    ARMS,
-    FAINT,
     INK,
     LINE_STYLES,
     Chart,
     ChartAxis,
     ChartMark,
-    category_axis,
+    arm_colour,
     number_axis,
+    wrap_label,
 )
+from swarmlab.laboratory.reports.overview import choose_table_metrics
 from swarmlab.laboratory.reports.sweep_charts import SweepSlice
 
 #: They tell lines apart without colors.
 _SYMBOLS = "os^Dv<>pPX*h"
 #: Distance between the lines at one value, as a share of the axis.
 _DODGE = 0.008
+#: Characters in a line of an arm's name.
+_NAME_WIDTH = 28
+#: {metric of the built-in plugin `calls`: (label, factor)}
+_CALL_LABELS = {
+    "response_ms": ("response time (ms)", 1),
+    "network_ms": ("network latency (ms)", 1),
+    "remote_calls": ("cross-node calls (%)", 100),
+    "saturated_calls": ("timed-out calls (%)", 100),
+}
 
 
 class ArmMean(NamedTuple):
@@ -45,6 +55,20 @@ class MetricLabel(NamedTuple):
     text: str
     factor: float
     better: str
+
+
+def choose_chart_metrics(comparisons: Sequence[Comparison]) -> list[str]:
+    """Return the metrics that decide the verdicts, beginning with those of the headline."""
+    deciding = [metric for one in comparisons for metric in one.deciding_metrics]
+    gated = [figure.effect.metric for one in comparisons for figure in one.gate_figures]
+    if len(comparisons) > 1:
+        # This headline is about the objectives, as are the first rows of the table.
+        rows = [metric for metric in choose_table_metrics(comparisons) if metric in deciding]
+        deciding = [*gated, *rows] or deciding
+    leaders: dict[str, str] = {}
+    for metric in deciding:
+        leaders.setdefault(metric_family(metric), metric)
+    return list(dict.fromkeys([*leaders.values(), *deciding, *gated]))
 
 
 def compute_means(report: TrialReport, metric: str) -> dict[str, ArmMean]:
@@ -69,27 +93,35 @@ def describe_means(report: TrialReport) -> str:
     return f"Means over the seeds, with {100 * report.plan.rules.confidence:g} % confidence intervals (Student's t)."
 
 
-def label_metric(reports: Iterable[TrialReport], metric: str) -> MetricLabel:
+def label_metric(reports: Sequence[TrialReport], metric: str) -> MetricLabel:
     """Return the label of a metric that one of the reports has."""
     effects = (effect for report in reports for one in report.all_comparisons for effect in one.effects)
     effect = next(effect for effect in effects if effect.metric == metric)
+    if metric in _CALL_LABELS and any("calls" in arm.plugins for arm in reports[0].plan.arms):
+        return MetricLabel(*_CALL_LABELS[metric], effect.better)
     info, name = metric_info(metric, is_own=effect.is_own), describe_metric(metric, is_own=effect.is_own)
     return MetricLabel(f"{name} ({info.unit.strip()})" if info.unit else name, info.factor, effect.better)
 
 
-def bar_chart(report: TrialReport, metric: str) -> Chart:
-    """Return a horizontal bar for each arm. Those of baselines are light."""
-    means, label, marks = compute_means(report, metric), label_metric([report], metric), list[ChartMark]()
+def bar_chart(report: TrialReport, metric: str, label: MetricLabel | None = None) -> Chart:
+    """Return a horizontal bar for each arm."""
+    means, marks = compute_means(report, metric), list[ChartMark]()
+    label = label or label_metric([report], metric)
     names = [arm.name for arm in report.plan.arms]
     axis = _value_axis(means.values(), label)
     for arm, one in means.items():
         y, x = names.index(arm), label.factor * one.mean
-        colour = FAINT if report.plan.is_baseline(arm) else ARMS[1]
-        marks.append(ChartMark((0, x, x, 0), (y - 0.35, y - 0.35, y + 0.35, y + 0.35), colour, "bar"))
+        marks.append(ChartMark((0, x, x, 0), (y - 0.35, y - 0.35, y + 0.35, y + 0.35), arm_colour(y), "bar"))
         if one.margin:
             marks.append(ChartMark(*_trace_error_bar(one.to_range(label.factor), axis, y, 0.12), INK, width=0.8))
-    arms = category_axis(names)
-    return Chart("", axis, arms._replace(first=arms.last, last=arms.first), marks)
+    ticks: dict[float, str] = {y: wrap_label(name, _NAME_WIDTH) for y, name in enumerate(names)}
+    return Chart("", axis, ChartAxis(len(names) - 0.5, -0.5, ticks), marks)
+
+
+def measure_bars(report: TrialReport) -> float:
+    """Return the height in inches that the bars of all arms need, with their names."""
+    breaks = max(wrap_label(arm.name, _NAME_WIDTH).count("\n") for arm in report.plan.arms)
+    return (0.25 + 0.16 * breaks) * len(report.plan.arms)
 
 
 def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
@@ -102,10 +134,12 @@ def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
                 lines.setdefault((is_baseline, arm if is_baseline else point.line), {})[sweep.places[point.value]] = (
                     mean
                 )
-    axis = _value_axis([mean for line in lines.values() for mean in line.values()], label)
+    axis = _fit_axis([mean for line in lines.values() for mean in line.values()], label)
     step, marks = _DODGE * (sweep.axis.last - sweep.axis.first), list[ChartMark]()
+    baselines = [(True, arm.name) for arm in sweep.points[0].report.plan.baselines]
+    order = [*baselines, *dict.fromkeys((False, point.line) for point in sweep.points)]
     for number, ((is_baseline, name), line) in enumerate(sorted(lines.items(), key=lambda item: item[0][0])):
-        colour = (INK, *ARMS[1:])[number % len(ARMS)]
+        colour = arm_colour(order.index((is_baseline, name)))
         places = [x + (number - (len(lines) - 1) / 2) * step for x in line]
         for x, one in zip(places, line.values(), strict=True):
             if one.margin:
@@ -115,6 +149,16 @@ def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
         means = [label.factor * one.mean for one in line.values()]
         marks.append(ChartMark(places, means, colour, style, name, width, _SYMBOLS[number % len(_SYMBOLS)]))
     return Chart(sweep.where, sweep.axis, axis, marks)
+
+
+def _fit_axis(means: Sequence[ArmMean], label: MetricLabel) -> ChartAxis:
+    """Return an axis around the means and their intervals. It goes below 0 only if a mean does."""
+    ends = [end for one in means for end in one.to_range(label.factor)] or [0.0]
+    margin = 0.05 * (max(ends) - min(ends))
+    low = min(ends) - margin
+    if all(one.mean >= 0 for one in means):
+        low = max(low, 0.0)
+    return number_axis(low, max(ends) + margin, label.text)
 
 
 def _value_axis(means: Iterable[ArmMean], label: MetricLabel) -> ChartAxis:

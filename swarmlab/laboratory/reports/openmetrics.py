@@ -2,7 +2,7 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -17,7 +17,8 @@ from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
 from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.aim_text import aim_lines
-from swarmlab.laboratory.reports.overview import to_overview
+from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
+from swarmlab.laboratory.reports.overview import ResultCell, to_overview
 from swarmlab.laboratory.reports.report_text import (
     describe_conditions,
     largest_groups,
@@ -35,6 +36,8 @@ _RESOURCES = ("cpu", "memory", "tasks")
 _MEASURES = ("imbalance_tasks", "packing", "nodes_used", "waiting", "moves")
 #: Verdicts on candidates and gates, the worst first.
 _SEVERITY = ("failed", WORSE, INCONCLUSIVE, SAME, "kept", BETTER)
+#: With this many arms, a cell has room only for the interval of a change. With more, it has room for neither.
+_CROWDED = 4
 _YES = {True: "yes", False: "no"}
 
 
@@ -70,6 +73,8 @@ def comparison_series(
     judged = {
         row.effect.metric for comparison in report.comparisons for row in _scorecard_rows(comparison) if row.judged
     }
+    #: Measures with a sample other than 0.
+    curves: set[str] = set()
     for position, arm in enumerate(arms):
         if seed is not None and seed in outcomes[arm.name]:
             result = outcomes[arm.name][seed]
@@ -81,6 +86,8 @@ def comparison_series(
                 samples = with_series(_heat_samples(result), result, {*_MEASURES, *judged})
             run.add_arm(of[arm.name], position, samples, result)
             _add_cluster(run, arm.name, samples, result)
+            for sample in samples.values():
+                curves.update(measure for measure, value in sample.measures.items() if value)
     results, end = run.add_writer(), run.last_time
     # The candidates take turns in the scorecard, the worst first.
     for rank, comparison in enumerate(sorted(report.comparisons, key=lambda one: _SEVERITY.index(one.verdict))):
@@ -95,6 +102,7 @@ def comparison_series(
         if effect.metric not in ADVISORY
     }
     results.add_snapshot(end, {"swarmlab_experiment_outcome": means, **_overview_metrics(run.name, report)})
+    results.add_snapshot(end, _chart_metrics(run.name, report, curves))
     return run
 
 
@@ -107,7 +115,7 @@ def _overview_metrics(run: str, report: TrialReport) -> MetricsSnapshot:
         *(("note", note) for note in (*overview.notes, overview.caption)),
     ]
     cells = [
-        (row.title, arm, " · ".join(filter(None, (cell.value, cell.change, cell.verdict))))
+        (row.title, arm, _format_cell(cell, len(overview.arms)))
         for row in overview.rows
         for arm, cell in zip(overview.arms, row.cells, strict=True)
     ]
@@ -115,6 +123,26 @@ def _overview_metrics(run: str, report: TrialReport) -> MetricsSnapshot:
         "swarmlab_experiment_line_position": {(run, verdict, *line): place for place, line in enumerate(lines)},
         "swarmlab_experiment_cell_position": {(run, *cell): place for place, cell in enumerate(cells)},
     }
+
+
+def _format_cell(cell: ResultCell, arms: int) -> str:
+    change = cell.change
+    if arms > _CROWDED:
+        change = ""
+    elif arms == _CROWDED:
+        change = cell.interval or cell.change
+    return " · ".join(filter(None, (cell.value, change, cell.verdict)))
+
+
+def _chart_metrics(run: str, report: TrialReport, curves: Collection[str]) -> MetricsSnapshot:
+    """Return the names and the order of the graphs. `curves` are the metrics that have values over time."""
+    own = {effect.metric for one in report.comparisons for effect in one.effects if effect.is_own}
+    positions: dict[Labels, float] = {
+        (run, metric, describe_metric(metric, is_own=metric in own)): place
+        for place, metric in enumerate(choose_chart_metrics(report.comparisons))
+        if metric in curves
+    }
+    return {"swarmlab_experiment_chart_position": positions}
 
 
 def _with_waits_as_metrics(comparison: Comparison) -> Comparison:

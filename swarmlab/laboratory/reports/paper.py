@@ -9,11 +9,14 @@ from statistics import fmean
 from tempfile import TemporaryFile
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.laboratory.ab.sweep import SweepReport
+from swarmlab.laboratory.experiment.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import plots
-from swarmlab.laboratory.reports.chart import ChartGrid
+from swarmlab.laboratory.reports.chart import ChartGrid, wrap_label
 from swarmlab.laboratory.reports.mean_charts import (
     ArmMean,
     MetricLabel,
@@ -22,6 +25,7 @@ from swarmlab.laboratory.reports.mean_charts import (
     describe_means,
     label_metric,
     line_chart,
+    measure_bars,
 )
 from swarmlab.laboratory.reports.overview import choose_table_metrics
 from swarmlab.laboratory.reports.report_text import describe_reuse, format_number
@@ -30,10 +34,20 @@ from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 
 #: Width of a figure in inches: one column of two.
 _WIDTH = 3.4
-_TIMES = ("decision_ms_p50", "decision_ms_p99")
+#: Characters in a line of its legend.
+_LEGEND_WIDTH = 44
+_TIME_LABEL = MetricLabel("median decision time (ms)", 1, "lower")
 #: {table: how it begins}. Other files of these names are the user's.
 _BEGINNINGS = {"table.tex": "% swarmlab ", "table.csv": "workload,arm,role,verdict,"}
+#: The small Greek letters in the order of Unicode, then the capital ones. pdfLaTeX has them only in formulas.
+_GREEK_CODES = (*range(0x3B1, 0x3CA), *range(0x391, 0x3A2), *range(0x3A3, 0x3AA))
+_GREEK = (
+    r"\alpha \beta \gamma \delta \varepsilon \zeta \eta \theta \iota \kappa \lambda \mu \nu \xi o \pi \rho \varsigma "
+    r"\sigma \tau \upsilon \varphi \chi \psi \omega "
+    r"A B \Gamma \Delta E Z H \Theta I K \Lambda M N \Xi O \Pi P \Sigma T \Upsilon \Phi X \Psi \Omega"
+)
 _ESCAPES = {
+    **{chr(code): f"${name}$" for code, name in zip(_GREEK_CODES, _GREEK.split(), strict=True)},
     **{sign: rf"\{sign}" for sign in "#$%&_{}"},
     **{sign: f"${sign}$" for sign in "<>|"},
     **{sign: f"{{{sign}}}" for sign in "[]*"},  # After a row's end, they would be its arguments.
@@ -51,7 +65,7 @@ class _PaperRow(NamedTuple):
     #: Empty for a baseline.
     verdict: str
     means: Mapping[str, ArmMean]
-    #: {one of `_TIMES`: its mean}
+    #: {one of `DECISION_TIMES`: its mean}
     times: Mapping[str, float]
 
     @property
@@ -92,7 +106,7 @@ def write_paper(
     try:
         for name, text in tables.items():
             (directory / name).write_text(text, encoding="utf-8", errors="backslashreplace")
-        for title, grid in _list_figures(sweep, labels):
+        for title, grid in _list_figures(_with_times(sweep, outcomes), {**labels, DECISION_TIMES[0]: _TIME_LABEL}):
             stem, figure = re.sub(r"\W+", "-", title, flags=re.ASCII).strip("-")[:100], plots.plot_charts(grid)
             stems.append(f"{stem}--{len(stems)}" if stem in stems else stem)
             for suffix in "pdf", "svg":
@@ -102,17 +116,24 @@ def write_paper(
     return [*tables, *(f"{stem}.{{pdf,svg}}" for stem in stems)]
 
 
+def _with_times(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> SweepReport:
+    reports = (report.with_decision_times(runs) for report, runs in zip(sweep.reports, outcomes, strict=True))
+    return replace(sweep, reports=tuple(reports))
+
+
 def _list_figures(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> Iterator[tuple[str, ChartGrid]]:
-    slices, arms = list(list_slices(sweep.reports, sweep.workloads)), len(sweep.reports[0].plan.arms)
+    slices = list(list_slices(sweep.reports, sweep.workloads))
     for metric, label in labels.items():
         if not any(run.metrics.get(metric) for report in sweep.reports for run in report.runs):
             continue
         if not slices:
-            chart = bar_chart(sweep.reports[0], metric)
-            yield metric, ChartGrid([chart], 0.6 + 0.25 * arms, width=_WIDTH, is_narrow=True)
+            chart = bar_chart(sweep.reports[0], metric, label)
+            yield metric, ChartGrid([chart], 0.6 + measure_bars(sweep.reports[0]), width=_WIDTH, is_narrow=True)
         for one in slices if len(sweep.reports) > 1 else (one._replace(where="") for one in slices):
             chart = line_chart(one, metric, label)
-            height = 2.3 + 0.1 * sum(bool(mark.label) for mark in chart.marks)
+            marks = [mark._replace(label=wrap_label(mark.label, _LEGEND_WIDTH)) for mark in chart.marks]
+            chart = chart._replace(marks=marks)
+            height = 2.3 + 0.1 * sum(len(mark.label.splitlines()) for mark in chart.marks)
             yield f"{metric} by {one.key} {one.where}", ChartGrid([chart], height, width=_WIDTH, is_narrow=True)
 
 
@@ -123,7 +144,9 @@ def _list_rows(
         columns = {metric: compute_means(report, metric) for metric in metrics}
         verdicts = {one.candidate: one.verdict for one in report.comparisons}
         for arm, own in runs.items():
-            times = {name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in _TIMES}
+            times = {
+                name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in DECISION_TIMES
+            }
             means = {metric: column[arm] for metric, column in columns.items() if arm in column}
             yield _PaperRow(
                 workload, arm, verdicts.get(arm, ""), means, {name: fmean(ms) for name, ms in times.items() if ms}
@@ -134,7 +157,8 @@ def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str
     text, first = io.StringIO(), sweep.reports[0]
     names = [metric + suffix for metric in metrics for suffix in ("", "_margin")]
     write_csv_rows(
-        text, [("workload", "arm", "role", "verdict", *names, *_TIMES, "seeds", "version", "command", "reused_runs")]
+        text,
+        [("workload", "arm", "role", "verdict", *names, *DECISION_TIMES, "seeds", "version", "command", "reused_runs")],
     )
     reused = {workload: report.reused for workload, report in zip(sweep.workloads, sweep.reports, strict=True)}
     for row in rows:
@@ -146,7 +170,7 @@ def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str
                 (
                     *head,
                     *numbers,
-                    *map(row.times.get, _TIMES),
+                    *map(row.times.get, DECISION_TIMES),
                     row.seeds,
                     first.version,
                     first.command,
@@ -178,6 +202,7 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
         "Bold marks the best mean where a direction is declared.",
         "A verdict is the worst of the paired tests against each baseline.",
         "Decision time is the median of a scheduling round, followed by the 99th percentile if that differs.",
+        *(["It excludes a rebalancer's search for moves."] if first.plan.rebalancing_arms else []),
         *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
         f"Seeds {', '.join(each) or 'none'}; swarmlab {first.version}.",
     ]

@@ -2,20 +2,20 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of, natural_sort_key
+from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import (
-    ARMS,
     FAINT,
     INK,
     LINE_STYLES,
@@ -23,6 +23,7 @@ from swarmlab.laboratory.reports.chart import (
     ChartAxis,
     ChartGrid,
     ChartMark,
+    arm_colour,
     category_axis,
     number_axis,
     shorten_label,
@@ -43,7 +44,7 @@ _CAUSES = dict.fromkeys(("pending", "unplaced", "unfinished", "wait", "queued", 
 #: {series that counts something: its unit}
 _COUNTS = {"waiting": "tasks", "moves": "tasks", "tasks": "tasks", "nodes_used": "nodes"}
 #: Maximum number of charts below the verdict.
-_DECIDING = 3
+_DECIDING = 4
 
 
 class Panel(api.Value, frozen=True, kw_only=True):
@@ -69,16 +70,15 @@ PANELS = (
 )
 
 
-def deciding_panels(comparisons: Sequence[Comparison], run: RunResult) -> list[Panel]:
-    """Return a panel for each of the series that decide the verdicts, as far as the run has them."""
-    metrics = (metric for comparison in comparisons for metric in comparison.deciding_metrics)
+def deciding_panels(metrics: Sequence[str], run: RunResult) -> list[Panel]:
+    """Return a panel for each of the series that show these metrics, as far as the run has them."""
     names = dict.fromkeys(one if one in run.series else _CAUSES.get(one.partition("_")[0], one) for one in metrics)
     panels = []
     for name in (name for name in names if name in run.series):
         is_own = name in run.directions
         words = describe_metric(name, is_own=is_own)
         share = metric_info(name, is_own=is_own).factor == 100
-        panels.append(Panel(title=name if words == name else f"{words} ({name})", series=(name,), share=share))
+        panels.append(Panel(title=words, series=(name,), share=share))
     return panels[:_DECIDING]
 
 
@@ -100,7 +100,7 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]], panels: Sequence[P
         for place, (arm, runs) in enumerate(arms.items()):
             for style, name in zip(LINE_STYLES, names, strict=False):
                 label = " ".join(filter(None, [arm if len(arms) > 1 else "", _resource(name, panel)]))
-                line = ChartMark((), (), _colour(place if len(arms) > 1 else 1), style, label)
+                line = ChartMark((), (), arm_colour(place if len(arms) > 1 else 1), style, label)
                 marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
         if marks:
             lowest, highest = min(0, *(min(mark.y) for mark in marks)), max(0, *(max(mark.y) for mark in marks))
@@ -147,23 +147,31 @@ def heat_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
     return _node_grid(charts)
 
 
-def usage_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
-    """Return the used share of each node over time, for the runs whose samples have usage."""
-    legend = [
-        *(_to_legend(share, f"{100 * share:g} %") for share in (0, 0.5, 1)),
-        ChartMark((), (), OVERLOAD_COLOUR, label="above 100 %", width=8),
-        ChartMark((), (), FAINT, label="no sample", width=8),
-    ]
+def load_charts(arms: Mapping[str, RunResult], load: Literal["usage", "reservation"]) -> ChartGrid:
+    """Return the used or reserved share of each node over time, for the runs whose samples have it."""
+    legend = [_to_legend(share, f"{100 * share:g} %") for share in (0, 0.25, 0.5, 0.75, 1)]
+    if load == "usage":
+        legend.append(ChartMark((), (), OVERLOAD_COLOUR, label="above 100 %", width=8))
+    legend.append(ChartMark((), (), FAINT, label="no sample" if load == "usage" else "node is unavailable", width=8))
     charts = []
     for arm, run in arms.items():
-        samples = [sample.loads.get("usage", {}) for _, sample in run.samples]
-        if names := list(dict.fromkeys(name for sample in samples for name in sample)):
+        if any(sample.loads.get(load) for _, sample in run.samples):
+            samples = [_read_shares(sample, load) for _, sample in run.samples]
+            names = list(dict.fromkeys(name for sample in samples for name in sample))
             shares = np.array([[sample.get(name, -1.0) for sample in samples] for name in names])
             image = _to_blues(shares)
             for cells, colour in (shares > 1, OVERLOAD_COLOUR), (shares < 0, FAINT):
                 image[cells] = tuple(bytes.fromhex(colour[1:]))
             charts.append(_node_chart(arm, run, names, image, legend))
     return _node_grid(charts)
+
+
+def _read_shares(sample: ArmSample, load: str) -> Mapping[str, float]:
+    shares = sample.loads.get(load, {})
+    if load == "usage":
+        return shares
+    # Reservations are no overload, even above 100 %.
+    return {node: min(shares.get(node, 0.0), 1.0) for node in sample.nodes}
 
 
 def _to_blues(shares: ArrayLike) -> NDArray[np.uint8]:
@@ -219,7 +227,8 @@ def change_chart(comparison: Comparison) -> ChartGrid:
 
 def seed_charts(comparison: Comparison, arms: Mapping[str, Mapping[int, RunResult]]) -> ChartGrid:
     """Return the judged metrics of both arms at each seed. Lines connect the two values of a seed."""
-    base, other = arms.values()
+    base, other = arms[comparison.baseline], arms[comparison.candidate]
+    colours = [arm_colour(list(arms).index(arm)) for arm in (comparison.baseline, comparison.candidate)]
     seeds = [(base[seed].metrics, other[seed].metrics) for seed in base if seed in other]
     names = [effect.metric for effect in comparison.effects if effect.counts and (effect.baseline or effect.candidate)]
     charts = []
@@ -227,7 +236,7 @@ def seed_charts(comparison: Comparison, arms: Mapping[str, Mapping[int, RunResul
         pairs = [(old[name], new[name]) for old, new in seeds if name in old and name in new]
         marks = [ChartMark((0, 1), pair, FAINT, width=0.7) for pair in pairs]
         for place, values in enumerate(zip(*pairs, strict=True)):
-            marks.append(ChartMark([place] * len(values), values, ARMS[place], "o"))
+            marks.append(ChartMark([place] * len(values), values, colours[place], "o"))
             marks.append(ChartMark((place - 0.18, place + 0.18), [sum(values) / len(values)] * 2, INK))
         charts.append(Chart(name, category_axis(["baseline", "candidate"]), _value_axis(marks), marks))
     return ChartGrid(charts, 2.3, min(4, len(charts)) or 1)
@@ -237,12 +246,14 @@ def wait_chart(arms: Mapping[str, Sequence[RunResult]], width: float = 9.0) -> C
     """Return the cumulative distribution of the waits after the warm-up. Jobs without a start keep it below 100 %."""
     marks = []
     for place, (arm, runs) in enumerate(arms.items()):
+        if not runs:
+            continue
         jobs = [job for run in runs for job in measured_jobs(run)]
         waits = [job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds is not None]
         marks.append(
-            ChartMark(*_wait_steps(waits, len(jobs)), _colour(place), LINE_STYLES[place % len(LINE_STYLES)], arm)
+            ChartMark(*_wait_steps(waits, len(jobs)), arm_colour(place), LINE_STYLES[place % len(LINE_STYLES)], arm)
         )
-    if recorded := [wait for run in next(iter(arms.values())) for wait in recorded_waits(run)]:
+    if recorded := [wait for run in next(filter(None, arms.values())) for wait in recorded_waits(run)]:
         marks.append(ChartMark(*_wait_steps(recorded, len(recorded)), INK, ":", "recorded"))
     last = 1.02 * max(math.log1p(10), *(mark.x[-1] for mark in marks))
     ticks = {math.log1p(seconds): text for seconds, text in _WAITS.items() if math.log1p(seconds) <= last}
@@ -256,10 +267,6 @@ def _wait_steps(waits: Sequence[float], jobs: int) -> tuple[list[float], list[fl
     shown = np.unique(ordered[np.linspace(0, len(waits) - 1, min(len(waits), _STEPS)).round().astype(int)])
     shares = 100 * np.searchsorted(ordered, shown, side="right") / max(jobs, 1)
     return [0.0, *np.log1p(shown).repeat(2).tolist()], [0.0, 0.0, *shares.repeat(2).tolist()][:-1]
-
-
-def _colour(arm: int) -> str:
-    return ARMS[arm % len(ARMS)]
 
 
 def _value_axis(marks: Sequence[ChartMark]) -> ChartAxis:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, WORSE, MetricChange
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.reports.chart import (
     ARMS,
@@ -20,6 +20,7 @@ from swarmlab.laboratory.reports.chart import (
     ChartAxis,
     ChartGrid,
     ChartMark,
+    arm_colour,
     category_axis,
     number_axis,
 )
@@ -153,7 +154,11 @@ def _choose_metrics(comparisons: Sequence[Comparison]) -> dict[str, str]:
     ]
     moves = [effect for effect in effects if effect.metric == "moves" and (effect.baseline or effect.candidate)]
     roles: dict[str, str] = {}
-    for role, some, most in (("Gate" if gated else "Aim", aims, _AIMS), ("Harm", harms, _HARMS), ("Price", moves, 1)):
+    for role, some, most in (
+        ("Threshold" if gated else "Objective", aims, _AIMS),
+        ("Guardrail", harms, _HARMS),
+        ("Disruption", moves, 1),
+    ):
         metrics = dict.fromkeys(effect.metric for effect in some if effect.metric not in roles)
         roles |= dict.fromkeys(list(metrics)[:most], role)
     return roles
@@ -179,21 +184,26 @@ def _chart(metric: str, role: str, sweep: SweepSlice) -> Chart:
     width = axis.last - axis.first
     step = min(_DODGE, _CLOSEST / 2 / len(lines)) * width
     for number, (name, line) in enumerate(lines.items()):
-        style, colour = divmod(number, len(ARMS) - 1)
+        style, colour = number // (len(ARMS) - 1), arm_colour(len(baselines) + number)
         shifted = {x + (number - (len(lines) - 1) / 2) * step: line[x] for x in sorted(line)}
         means = [info.factor * effect.candidate for effect in shifted.values()]
-        mark = ChartMark(list(shifted), means, ARMS[1 + colour], LINE_STYLES[style % len(LINE_STYLES)], name)
+        mark = ChartMark(list(shifted), means, colour, LINE_STYLES[style % len(LINE_STYLES)], name)
         for x, effect in shifted.items():
             marks += _interval_marks(x, _to_interval(effect, info.factor), values, _BAR * width, mark.colour)
         marks += [mark, mark._replace(style="o", label="")]
     direction = f" ({effects[0].better} is better)" if effects[0].better else ""
-    return Chart(f"{role}: {metric}{direction}", axis, values, marks)
+    return Chart(f"{role}: {describe_metric(metric, is_own=effects[0].is_own)}{direction}", axis, values, marks)
 
 
 def _baseline_marks(means: Mapping[float, float], axis: ChartAxis, name: str, number: int) -> list[ChartMark]:
     turn, style = divmod(number, len(LINE_STYLES))
     line = ChartMark(
-        list(means), list(means.values()), ARMS[0], LINE_STYLES[style], f"{name} (baseline)", 1.6 / (1 + turn)
+        list(means),
+        list(means.values()),
+        arm_colour(number - 1),
+        LINE_STYLES[style],
+        f"{name} (baseline)",
+        1.6 / (1 + turn),
     )
     if len(set(line.y)) == 1:
         return [line._replace(x=(axis.first, axis.last), y=(line.y[0], line.y[0]))]

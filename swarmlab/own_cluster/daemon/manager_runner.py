@@ -44,6 +44,7 @@ from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.edges.tls.signer import authority_ports
 from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator
+from swarmlab.framework.metrics.arm_sample import with_headline_series
 from swarmlab.framework.metrics.registry import MetricRegistry, MetricsSnapshot, merge_snapshots
 from swarmlab.framework.store import Committed
 from swarmlab.own_cluster.daemon.config import DaemonConfig
@@ -152,12 +153,13 @@ class ManagerRunner(StackedContext):
         self._metrics.set_gauge("swarmlab_raft_log_size_bytes", sum(file.stat().st_size for file in log_files))
         if isinstance(plugins := self.host.caller.deadlines, PluginProcess):
             self._metrics.set_gauge("swarmlab_plugin_process_memory_bytes", plugins.read_memory())
-        return merge_snapshots(
+        merged = merge_snapshots(
             self.manager.metrics_snapshot(),
             raft_metrics(self.replica),
             self._metrics.snapshot(),
             self.lab_service.metrics_snapshot(),
         )
+        return with_headline_series(merged)
 
     async def wait_until(self, holds: Callable[[ReplicaStatus], bool]) -> None:
         while not holds(self.replica.status()):

@@ -253,6 +253,8 @@ def test_an_interrupted_compare_has_a_result_and_resumes(monkeypatch):
     assert "1 seed of 2, interrupted" in stopped.value.result.summary
     assert [one.seed for one in load_runs("out")] == [1, 1]
     resumed, whole = run(-1, output="out", resume=True), run(-1)
+    for row in (*resumed.runs, *whole.runs):
+        del row["decision_ms_p50"], row["decision_ms_p99"]
     assert (resumed.reused, resumed.runs, repr(resumed)) == (3, whole.runs, repr(whole))
     assert run(1, output="out", resume=True).reused == 2
 

@@ -10,7 +10,9 @@ from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.summary import _suggest_metric, describe_possible_loss
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import ArmAims
-from swarmlab.laboratory.reports.openmetrics import _ScorecardRow
+from swarmlab.laboratory.reports.markdown import markdown_of
+from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
+from swarmlab.laboratory.reports.openmetrics import _overview_metrics, _ScorecardRow
 from swarmlab.laboratory.reports.overview import ResultCell, to_overview
 from swarmlab.laboratory.traces.notes import (
     Note,
@@ -122,13 +124,14 @@ def test_tasks_that_never_get_a_node_take_a_free_note(share, notes, is_shown):
     assert ("No suitable node." in to_overview(report).notes) == is_shown
 
 
-@pytest.mark.parametrize(("width", "blocks"), [(160, 1), (100, 2)])
+@pytest.mark.parametrize(("width", "blocks"), [(160, 1), (80, 1), (50, 2)])
 def test_arms_that_do_not_fit_a_terminal_continue_below(report, monkeypatch, capsys, width, blocks):
     monkeypatch.setattr(tables, "on_terminal", lambda: True)
     monkeypatch.setenv("COLUMNS", str(width))
     tables._print_overview(to_overview(report), has_details=False)
     text = capsys.readouterr().out
     assert (text.count("METRIC"), text.count("✓"), max(map(len, text.splitlines())) <= width) == (blocks, 5, True)
+    assert ("-26..-24%" in text, "-o wide shows the intervals" in " ".join(text.split())) == (width == 160, width < 160)
 
 
 def test_the_notes_have_the_doubts_that_the_headline_lacks():
@@ -160,3 +163,32 @@ def test_notes_are_ranked_by_their_codes_and_not_their_words():
     notes = list(map(Note, codes, ("Usual", "The mean wait is not modeled", "Ignored", "Really?")))
     overview = to_overview(a_report(judge("a")).with_notes(notes))
     assert (overview.notes, overview.more_notes) == (["Really?", "Ignored.", "The mean wait is not modeled."], 0)
+
+
+def test_verdicts_that_are_too_wide_share_a_line(report):
+    assert len(tables._list_verdicts(report.comparisons, 200)) == 5
+    assert tables._list_verdicts(report.comparisons, 45)[:2] == [
+        "verdict: better for fair, even and twin",
+        "verdict: worse for slow",
+    ]
+
+
+def test_charts_begin_with_the_objectives_of_the_headline():
+    comparisons = [
+        judge("slow", pending_seconds_p99=9, imbalance_memory=0.5),
+        judge("even", imbalance_cpu=0.1),
+        judge("full", "pack", packing=0.9),
+    ]
+    assert choose_chart_metrics(comparisons) == ["imbalance_cpu", "packing", "pending_seconds_p99", "imbalance_memory"]
+
+
+@pytest.mark.parametrize(("arms", "text"), [(4, "30 % · -26..-24% · better"), (5, "30 % · better")])
+def test_many_arms_have_short_cells_on_the_dashboard(report, monkeypatch, arms, text):
+    report = a_report(*report.comparisons[: arms - 1])
+    monkeypatch.setattr(TrialReport, "for_readers", lambda report: report)
+    cells = _overview_metrics("run", report)["swarmlab_experiment_cell_position"]
+    assert ("run", "CPU imbalance", "fair", text) in cells
+
+
+def test_a_name_is_no_formula_in_markdown():
+    assert r"| \$x\$ |" in markdown_of(a_report(judge("$x$", imbalance_cpu=0.1)))

@@ -14,11 +14,12 @@ from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import SeedMetrics, TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, Run
+from swarmlab.laboratory.reports.chart import ARMS
 from swarmlab.laboratory.reports.mean_charts import bar_chart, compute_means, label_metric, line_chart
-from swarmlab.laboratory.reports.paper import write_paper
+from swarmlab.laboratory.reports.paper import _escape, write_paper
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 
-ODD = r"[x]_{a}&#$%^~\input<|>"
+ODD = r"[x]_{a}&#$%^~\input<|>" + "λΩ"
 #: Student's quantile for three values, times their standard error.
 MARGIN = 4.3027 * 0.1 / 3**0.5
 
@@ -111,9 +112,49 @@ def test_the_flag_overwrites_only_its_own_tables(tmp_path, monkeypatch):
     words += ["--gate=packing >= -5%", "--report-only", "--paper=out"]
     figures = {(run_command(words).code, Path("out/packing.pdf").read_bytes()) for _ in range(2)}
     assert [code for code, _ in figures] == [0]
+    assert "median decision time (ms)" in Path("out/decision_ms_p50.svg").read_text()
     rows = list(csv.DictReader(Path("out/table.csv").read_text().splitlines()))
     assert [float(row["decision_ms_p50"]) > 0 and "--paper=out" in row["command"] for row in rows] == [True, True]
     Path("out/table.tex").write_text("mine")
     assert "has not written out/table.tex" in run_command(words).err
     assert "wanted: a writable directory" in run_command([*words[:-1], "--paper=out/table.tex"]).err
     assert Path("out/table.tex").read_text() == "mine"
+
+
+def test_lines_fit_their_axis_and_have_the_colors_of_the_bars():
+    report = a_report()
+    runs = tuple(replace(run, metrics={"packing": 0.96 if run.arm == "old" else 1}) for run in report.runs)
+    report = replace(report, runs=runs)
+    [sweep] = list_slices([report, report], ["n=1", "n=2"])
+    chart, bars = line_chart(sweep, "packing", label_metric([report], "packing")), bar_chart(report, "packing")
+    assert (chart.y.first, chart.y.last, bars.x.first) == pytest.approx((95.8, 100.2, 0))
+    assert {mark.label: mark.colour for mark in chart.marks if mark.label} == {"old": ARMS[0], ODD: ARMS[1]}
+    assert tuple(mark.colour for mark in bars.marks if mark.style == "bar") == ARMS[:2]
+
+
+def with_arm(report, **fields):
+    return replace(report, plan=replace(report.plan, arms=(*report.plan.arms, Arm(strategy="", **fields))))
+
+
+def test_a_long_name_is_wrapped():
+    chart = bar_chart(with_arm(a_report(), name="annealing rebalancer.allow=one-replica"), "packing")
+    assert chart.y.ticks[2] == "annealing\nrebalancer.allow=one-replica"
+
+
+@pytest.mark.parametrize(("plugin", "label"), [("calls", ("cross-node calls (%)", 100)), ("own", ("remote_calls", 1))])
+def test_only_the_built_in_call_metrics_have_labels(plugin, label):
+    report = with_arm(a_report(), plugins=(plugin,))
+    [one] = report.comparisons
+    one = replace(one, effects=(replace(one.effects[0], metric="remote_calls", is_own=True),))
+    assert label_metric([replace(report, comparisons=(one,))], "remote_calls")[:2] == label
+
+
+@pytest.mark.parametrize("movers", [(), ("old",)])
+def test_the_caption_says_what_the_time_of_a_rebalancer_excludes(tmp_path, movers):
+    report = replace(a_report(), runs=(), plan=replace(a_report().plan, rebalancing_arms=movers))
+    write_paper(tmp_path, SweepReport(verdict="same", workloads=("w",), reports=(report,)), [{"old": {}}])
+    assert ("search for moves" in (tmp_path / "table.tex").read_text()) == bool(movers)
+
+
+def test_greek_letters_become_formulas():
+    assert _escape("λ=2 ω Σ Ω") == r"$\lambda$=2 $\omega$ $\Sigma$ $\Omega$"

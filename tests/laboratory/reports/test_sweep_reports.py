@@ -84,7 +84,11 @@ def test_a_sentence_about_some_comparisons_names_them():
 def test_a_curve_has_the_aim_with_intervals_the_baseline_and_the_price():
     [(title, grid)] = sweep_curves([a_report(*values("k", "4", "1", "2"))])
     aim, price = grid.charts
-    assert (title, aim.title, price.title) == ("By k", "Aim: imbalance_cpu (lower is better)", "Price: moves")
+    assert (title, aim.title, price.title) == (
+        "By k",
+        "Objective: CPU imbalance (lower is better)",
+        "Disruption: move count",
+    )
     assert aim.x.ticks == {1: "1", 2: "2", 4: "4"}
     assert lines_of(aim) == {"old (baseline)": [50, 50], "new": [48, 47, 49]}
     assert [mark.y for mark in aim.marks if mark.x == (4, 4)] == [pytest.approx([48.5, 49.2])]

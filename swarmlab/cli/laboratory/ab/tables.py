@@ -12,6 +12,7 @@ from swarmlab.cli.output.table import Column, on_terminal
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
@@ -87,9 +88,8 @@ def print_report(report: TrialReport, output: str) -> None:
     _print_overview(to_overview(report), has_details=output == "wide")
     if output == "wide":
         _print_details(report)
-    for one in report.comparisons:
-        name = f" for {one.candidate}" if len(report.comparisons) > 1 else ""
-        print(printable(f"verdict: {one.verdict} ({_describe_reason(one)}){name}"))
+    for line in _list_verdicts(report.comparisons, sys.maxsize if output == "wide" else _find_width()):
+        print(printable(line))
     if output != "wide" and sum(bool(one.winner_commands) for one in report.comparisons) > 1:
         print("-o wide prints the command that runs each winner in your cluster.")
         return
@@ -97,8 +97,25 @@ def print_report(report: TrialReport, output: str) -> None:
         print(printable(line))
 
 
+def _find_width() -> int:
+    return shutil.get_terminal_size().columns if on_terminal() else sys.maxsize
+
+
+def _list_verdicts(comparisons: Sequence[Comparison], width: int) -> list[str]:
+    """Return a line for each candidate. If those of several are too wide, return one for each verdict."""
+    if len(comparisons) == 1:
+        return [f"verdict: {comparisons[0].verdict} ({_describe_reason(comparisons[0])})"]
+    lines = [f"verdict: {one.verdict} ({_describe_reason(one)}) for {one.candidate}" for one in comparisons]
+    if all(len(line) <= width for line in lines):
+        return lines
+    names: dict[str, list[str]] = {}
+    for one in comparisons:
+        names.setdefault(one.verdict, []).append(one.candidate)
+    return [f"verdict: {verdict} for {join_texts(own)}" for verdict, own in names.items()]
+
+
 def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
-    width = shutil.get_terminal_size().columns if on_terminal() else sys.maxsize
+    width = _find_width()
 
     def print_text(text: str, style: str = "") -> None:
         for line in textwrap.wrap(printable(text), width, break_on_hyphens=False):
@@ -106,12 +123,18 @@ def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
 
     for line in overview.headline:
         print_text(line, "bold")
-    if overview.rows:
-        _print_table(overview, width)
+    blocks = _lay_out_table(overview, width) if overview.rows else []
+    origin = overview.arms[0] if overview.baseline_count == 1 else "the baseline that decides"
+    changes = f"then the change from {origin}"
+    if len(blocks) > 1 and overview.has_several_candidates and not has_details:
+        blocks, changes = _lay_out_table(_without_changes(overview), width), "-o wide shows the intervals"
+    for block in blocks:
+        print()
+        for parts in zip(*block, strict=True):
+            _print_styled(parts)
     print()
     if overview.rows and overview.has_several_candidates:
-        origin = overview.arms[0] if overview.baseline_count == 1 else "the baseline that decides"
-        print_text(f"✓ better, ✗ worse, = same, ? inconclusive; then the change from {origin}", "dim")
+        print_text(f"✓ better, ✗ worse, = same, ? inconclusive; {changes}", "dim")
     if not has_details:
         more = f", with {count_of(overview.more_notes, 'more note')}" if overview.more_notes else ""
         print_text(f"{overview.caption} (details{more}: -o wide)", "dim")
@@ -119,8 +142,16 @@ def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
             print_text(f"* {note}")
 
 
-def _print_table(overview: ReportOverview, width: int) -> None:
-    """Print the arms side by side. Those that do not fit continue below."""
+def _without_changes(overview: ReportOverview) -> ReportOverview:
+    rows = []
+    for row in overview.rows:
+        cells = [ResultCell(cell.value, verdict=cell.verdict) for cell in row.cells]
+        rows.append(row._replace(cells=cells))
+    return overview._replace(rows=rows)
+
+
+def _lay_out_table(overview: ReportOverview, width: int) -> list[list[_TableColumn]]:
+    """Return the arms side by side. Those that do not fit continue in a further block."""
     rows, is_single = overview.rows, not overview.has_several_candidates
     titles = _pad(["METRIC", *(row.title for row in rows)])
     baseline, *columns = (
@@ -133,16 +164,13 @@ def _print_table(overview: ReportOverview, width: int) -> None:
             free = width - len(titles[0]) - len(baseline[0][0])
         blocks[-1].append(column)
         free -= len(column[0][0])
-    for block in blocks:
-        print()
-        for line in zip(*block, strict=True):
-            _print_styled(line)
+    return blocks
 
 
 def _to_column(arm: str, cells: Sequence[ResultCell], *, is_single: bool) -> _TableColumn:
     """Return the heading and the cells of an arm, with equal widths."""
     values = [cell.value for cell in cells]
-    if not any(cell.change for cell in cells):
+    if not any(cell.change or cell.verdict for cell in cells):
         texts = [arm, *values]
     elif is_single:
         parts = (
