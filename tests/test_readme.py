@@ -7,6 +7,7 @@ import pytest
 from command_line import run_command
 from docs.manual import DocFile, Reader, read_page
 
+from swarmlab.cli.laboratory.ab import commands, tables
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Host
@@ -55,3 +56,19 @@ def test_the_index_of_the_manual_lists_every_page() -> None:
     docs = ROOT / "docs"
     linked = set(re.findall(r"\]\(([\w/-]+\.md)\)", (docs / "README.md").read_text()))
     assert linked == {page.relative_to(docs).as_posix() for page in docs.glob("*/*.md")}
+
+
+@pytest.mark.long
+def test_the_four_strategies_fit_a_terminal(monkeypatch, capsys) -> None:
+    reports = []
+    monkeypatch.setattr(commands, "print_report", lambda report, _: reports.append(report))
+    [command] = re.findall(r"(?m)^swarmlab (ab --candidate binpack .*)", README)
+    assert run_command(command.split()).code == 0
+    [report] = reports
+    assert [one.verdict for one in report.comparisons] == ["better"] * 3
+    monkeypatch.setattr(tables, "on_terminal", lambda: True)
+    for width in 80, 120:
+        monkeypatch.setenv("COLUMNS", str(width))
+        tables.print_report(report, "table")
+        lines = capsys.readouterr().out.splitlines()
+        assert (len(lines) < 24, max(map(len, lines)) <= width) == (True, True), lines

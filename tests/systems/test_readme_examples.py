@@ -87,7 +87,7 @@ def test_a_node_returns(system):
 def test_the_laboratory(system):
     run("swarmlab demo examples")
     printed = type_section(README, "Run an A/B test in CI") | type_section(PLUGINS, "Simulate and A/B test a plugin")
-    printed |= type_section(README, "Compare placements in Grafana")
+    printed |= type_section(ROOT / "docs/guides/monitoring.md", "Compare strategies in Grafana")
     reports = [text for line, text in printed.items() if line.startswith("swarmlab ab ")]
     assert ["verdict: better" in report for report in reports] == [True] * 4, reports
     for report in reports:
