@@ -59,8 +59,11 @@ class MetricLabel(NamedTuple):
 
 def choose_chart_metrics(comparisons: Sequence[Comparison]) -> list[str]:
     """Return the metrics that decide the verdicts, beginning with those of the headline."""
-    deciding = [metric for one in comparisons for metric in one.deciding_metrics]
     gated = [figure.effect.metric for one in comparisons for figure in one.gate_figures]
+    deciding: list[str] = []
+    for one in comparisons:
+        # Beside thresholds, only unfinished work decides.
+        deciding += [metric for metric in one.deciding_metrics if not one.gates or metric in (*gated, *one.undone)]
     if len(comparisons) > 1:
         # This headline is about the objectives, as are the first rows of the table.
         rows = [metric for metric in choose_table_metrics(comparisons) if metric in deciding]
