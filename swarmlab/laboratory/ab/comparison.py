@@ -154,6 +154,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     #: If it is inconclusive, a sentence with the largest loss that is not ruled out; or empty.
     possible_loss: str = ""
+    #: The judged metrics whose relevant loss is not ruled out.
+    open_losses: tuple[str, ...] = ()
     #: About how many seeds would decide the metrics or thresholds that are open; 0 if none is.
     seeds_needed: int = 0
     #: In a regression test: what had an effect in the old version, and has none in the new one.
@@ -329,6 +331,8 @@ def _list_general_aims(aims: tuple[ArmAims, ArmAims], usual: str) -> list[str]:
 
 def _estimate_seeds(effects: Sequence[MetricChange], gates: Sequence[GateResult], ruling: Ruling, count: int) -> int:
     """All possible losses must be decided, but one proven gain is enough."""
+    if ruling.verdict in (BETTER, WORSE):
+        return 0
     if needed := max((gate.seeds_needed for gate in gates), default=0):
         return needed
     losses, gains = [], []
@@ -421,6 +425,7 @@ def compare_arms(
         effects=tuple(effects),
         gates=tuple(gates),
         undone=deciding,
+        open_losses=tuple(one.metric for one in effects if one.counts and one.may_be_worse),
         seeds_needed=_estimate_seeds(effects, gates, ruling, len(pairs)),
         waits=tuple(
             wait

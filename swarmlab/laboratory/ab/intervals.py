@@ -123,10 +123,9 @@ def _far_quantile(differences: NDArray[np.float64], test: Interval) -> float:
 
     A few congested seeds often make most of an effect. A sample without them has both a small mean and a small
     variance, so a symmetric interval ends too early. The allowance is the first term of the Cornish-Fisher expansion.
-    A rare effect has `rare_interval` instead.
     """
     count, deviations, sign = len(differences), differences - differences.mean(), float(np.sign(differences.mean()))
-    if not test.error or count_rare(differences) or deviations.std() <= 1e-12 * abs(differences.mean()):
+    if not test.error or deviations.std() <= 1e-12 * abs(differences.mean()):
         return 0.0
     skewness = sign * float(((deviations / deviations.std(ddof=1)) ** 3).sum()) * count / (count - 1) / (count - 2)
     normal = NormalDist().inv_cdf(test.error / 2)

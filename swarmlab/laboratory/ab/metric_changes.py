@@ -71,9 +71,7 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
 
     @property
     def may_be_worse(self) -> bool:
-        """The same for a relevant loss. Reports drop the interval of a rare effect, so its seeds tell."""
-        if self.rare_seeds and not self.worse_seeds:
-            return False
+        """The same for a relevant loss."""
         return self._may_reach(is_down=self.better != "lower")
 
     def _may_reach(self, *, is_down: bool) -> bool:
@@ -130,9 +128,10 @@ def _effect(
     if rare_seeds := count_rare(other - base):
         wider = rare_interval(other - base, interval)
         # The test of signs is exact with any number of them, so an interval that excludes 0 still does.
-        # And a direction that no seed shows is as unlikely as for a metric that never differs.
-        low = low if low > 0.0 else wider.low if (other < base).any() else 0.0
-        high = high if high < 0.0 else wider.high if (other > base).any() else 0.0
+        low, high = low if low > 0.0 else wider.low, high if high < 0.0 else wider.high
+        if interval.error:  # With enough seeds, a direction that none shows counts like a metric that never differs.
+            low = low if (other < base).any() else max(low, 0.0)
+            high = high if (other > base).any() else min(high, 0.0)
         interval = replace(interval, low=low, high=high)
     least = max(floor * scale, measure.floor)
     return MetricChange(

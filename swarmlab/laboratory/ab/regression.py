@@ -50,10 +50,17 @@ def list_lost_effects(runs: RunPairs) -> list[str]:
     old, new = zip(*runs, strict=True)
     if not new[0].reasons or new[0].reasons.effective_hooks is None:
         return []
-    if dead := sorted(count_effective(old).keys() - count_effective(new).keys()):
-        return [f"{hook} of {plugin} no longer has an effect" for plugin, hook in dead]
+    if dead := sorted(_name_effective(old) - _name_effective(new)):
+        return [f"{name} no longer has an effect" for name in dead]
+    if any(hook not in ("score", "swarmlab_rebalance") for _, hook in count_effective(new)):
+        return []  # A plugin's other placements may have made the actions of built-in code needless.
     before, after = ({name for name in _ACTIONS for run in arm if run.metrics.get(name)} for arm in (old, new))
     return [f"there are no {name} any more" for name in sorted(before - after)]
+
+
+def _name_effective(runs: Iterable[RunResult]) -> set[str]:
+    """A strategy may have been renamed."""
+    return {"the strategy's score" if hook == "score" else f"{hook} of {name}" for name, hook in count_effective(runs)}
 
 
 def _describe_rare_hooks(runs: RunPairs) -> Iterator[str]:
@@ -61,7 +68,7 @@ def _describe_rare_hooks(runs: RunPairs) -> Iterator[str]:
     counts = count_effective(old for old, _ in runs)
     idle = {(note.plugin, note.hook) for old, _ in runs for note in old.coded_notes if note.code == NoteCode.IDLE_HOOK}
     for plugin, hook in sorted(idle | counts.keys()):
-        if 2 * counts[plugin, hook] < len(runs):
+        if 2 * counts[plugin, hook] < len(runs) and hook != "swarmlab_measure":
             yield (
                 f"In the old version, {hook} of {plugin} acts at {counts[plugin, hook]} of {len(runs)} seeds, so a "
                 "regression can go unnoticed. Pass a scenario in which it acts, as --workload FILE.yml."

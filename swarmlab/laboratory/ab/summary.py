@@ -28,7 +28,12 @@ _PREFERRED = ("node_hours", "packing", "nodes_used", "imbalance_cpu", "imbalance
 
 
 def verdict_sentence(
-    comparison: Comparison, baseline: str, *, has_windows: bool = False, same_tasks: bool = False
+    comparison: Comparison,
+    baseline: str,
+    *,
+    has_windows: bool = False,
+    same_tasks: bool = False,
+    has_instances: bool = False,
 ) -> str:
     """Return a text such as `new is worse than old: move count is 12 instead of 3`.
 
@@ -39,6 +44,8 @@ def verdict_sentence(
     more = f"More seeds can decide; try --seeds {comparison.seeds_needed}"
     if has_windows:
         more = "More windows or a longer trace can decide"
+    elif has_instances:
+        more = f"About {comparison.seeds_needed} instances can decide"
     describe = _undone_sentences if comparison.undone else _gate_sentences if comparison.gates else _metric_sentences
     first, *others = describe(comparison, f"{baseline} on this trace" if same_tasks else baseline, more)
     first += _describe_price(comparison) + _describe_caveats(comparison)
@@ -215,7 +222,7 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
 
 def _describe_doubt(comparison: Comparison) -> str:
     """Return a clause with the metrics whose loss is not ruled out."""
-    doubts = [effect for effect in comparison.judged if effect.may_be_worse]
+    doubts = [effect for effect in comparison.judged if effect.metric in comparison.open_losses]
     names = _list_some([describe_metric(effect.metric, is_own=effect.is_own) for effect in doubts])
     text = f"a loss in {names or 'the judged metrics'} is not ruled out"
     if doubts and all(effect.rare_seeds for effect in doubts):
@@ -252,12 +259,14 @@ def _describe_possible_gain(effect: MetricChange) -> str:
     share, amount = (effect.change_low, effect.low) if effect.better == "lower" else (effect.change_high, effect.high)
     if share is not None:
         return f"{effect.metric} by up to {100 * abs(share):.1f} %"
-    return effect.metric if amount is None else f"{effect.metric} by up to {format_amount(abs(amount))}"
+    if amount is None:
+        return describe_change(effect)
+    return f"{effect.metric} by up to {format_amount(abs(amount))}"
 
 
 def describe_possible_loss(comparison: Comparison) -> str:
     """Return `Comparison.possible_loss`: the worst end among the intervals that leave the verdict open."""
-    effects = [one for one in comparison.judged if one.may_be_worse or one.verdict == WORSE]
+    effects = [one for one in comparison.judged if one.metric in comparison.open_losses or one.verdict == WORSE]
     if comparison.gates:
         effects = [one.effect for one in comparison.gate_figures if one.verdict == INCONCLUSIVE]
     effects = [one for one in effects if _includes_loss(one)]

@@ -352,7 +352,11 @@ class Trial:
             comparison = with_headline(comparison, describe_objection(comparison, baseline.label, ""))
         else:
             summary = verdict_sentence(
-                comparison, baseline.label, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
+                comparison,
+                baseline.label,
+                has_windows=bool(self.plan.window),
+                same_tasks=self.plan.same_tasks,
+                has_instances=self.plan.has_instances,
             )
             comparison = with_headline(comparison, summary)
         return replace(

@@ -65,8 +65,12 @@ def is_only_interrupted(effects: Sequence[MetricChange]) -> bool:
 def list_prices(effects: Sequence[MetricChange]) -> list[MetricChange]:
     """Return the disruption that may decide. Chance chooses the tasks that a failure hits, so that is no doubt."""
     preempts = any(effect.metric == "preemptions" and effect.worse_seeds for effect in effects)
-    prices = [effect for effect in effects if effect.role == "price"]
-    return [one for one in prices if preempts or (one.metric, one.verdict) != ("restarts", INCONCLUSIVE)]
+    prices = []
+    for effect in effects:
+        is_by_failures = effect.metric == "restarts" and effect.baseline and not preempts
+        if effect.role == "price" and not (is_by_failures and effect.verdict == INCONCLUSIVE):
+            prices.append(effect)
+    return prices
 
 
 def apply_rule(

@@ -38,7 +38,7 @@ _IDLE = {
     ),
 }
 #: Further hooks that decide. Any result is an effect, and none is worth no note.
-_UNNOTED = ("swarmlab_limit", "swarmlab_gang")
+_UNNOTED = ("swarmlab_limit", "swarmlab_gang", "swarmlab_cost", "swarmlab_usage")
 
 
 class PluginNote(NamedTuple):
@@ -124,7 +124,7 @@ class PluginNotes:
         self, hook: str, function: HookFunction, result: Any, group: Group | None, view: ClusterView | None
     ) -> None:
         """Examine the validated result of a call."""
-        if hook in _UNNOTED and result:
+        if hook in _UNNOTED and (result.any() if isinstance(result, np.ndarray) else result):
             self._notes[function.plugin][hook] = ""
         if view is None or hook not in _IDLE:
             return

@@ -324,7 +324,7 @@ def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> 
     [
         ([0.1, -0.2], "same", "kept"),
         ([12], "inconclusive", "inconclusive"),
-        ([7], "same", "kept"),
+        ([3], "same", "kept"),
         ([-40, -9, -70], "same", "kept"),
         ([-40, 70], "inconclusive", "inconclusive"),
         ([30, 25, 40, 35, 20, 50, 45, 30, 30], "worse", "failed"),

@@ -1,5 +1,8 @@
 """When a verdict stays open, what its sentences say, and which lost effects a regression test finds."""
 
+from types import SimpleNamespace
+
+import numpy as np
 import pytest
 from laboratory.synthetic_runs import SyntheticBackend, a_plan
 from msgspec.structs import replace
@@ -12,6 +15,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.runs import Arm, RunReasons, name_arms
 from swarmlab.laboratory.reports.overview import to_overview
 from swarmlab.laboratory.traces.notes import Note, NoteCode
+from swarmlab.plugin.hosting.plugin_notes import PluginNotes
 
 pytestmark = pytest.mark.quick
 NOISE = [-3, 3] * 15
@@ -75,6 +79,23 @@ def test_a_gain_is_no_possible_loss():
     assert (gated.verdict, describe_possible_loss(gated)) == ("inconclusive", "")
 
 
+def test_a_ruled_out_loss_is_not_named():
+    found = compare(imbalance_cpu=NOISE, imbalance_memory=[-4] * 6 + [0.1] + [0] * 23)
+    assert found.open_losses == ("imbalance_cpu",)
+    assert verdict_sentence(found, "old", has_instances=True).endswith(" instances can decide.")
+
+
+def test_one_gain_at_two_seeds_rules_out_no_loss():
+    assert compare(imbalance_cpu=[-5, 0]).verdict == "inconclusive"
+
+
+def test_restarts_that_only_the_candidate_has_leave_a_doubt():
+    pairs = [
+        ({"imbalance_cpu": 1.0, "restarts": 0.0}, {"imbalance_cpu": 1.0, "restarts": 9.0 * (n < 3)}) for n in range(30)
+    ]
+    assert compare_arms("new", pairs, seen=[30], planned=30, rules=ComparisonRules()).open_losses == ("restarts",)
+
+
 def test_no_sentence_contrasts_equal_numbers():
     assert format_apart(1174 / 30, 1173 / 30) == ("39.13", "39.10")
     assert format_apart(1200.25, 1200) == ("1,200.2", "1,200.0")
@@ -97,17 +118,17 @@ def test_several_candidates_skip_the_first_analysis():
     assert [interim_looks(30, error=0.05 / count) for count in (2, 3)] == [(10, 20, 30), (20, 30)]
 
 
-def run_versions(old, new, *, action="", logs=("a", "b"), is_known=True, **fields):
+def run_versions(old, new, *, action="", hook=HOOK, others=(), logs=("a", "b"), is_known=True, **fields):
     """Run a regression test of a hook, or of an action, that has an effect at these seeds."""
 
     class Backend(SyntheticBackend):
         def _result(self, job):
             acts = job.run.seed in (new if job.arm == "new" else old)
-            hooks = (HOOK,) if acts and not action else ()
+            hooks = (hook,) if acts and not action else others
             reasons = RunReasons(effective_hooks=hooks if is_known or job.arm == "old" else None)
             metrics = {"imbalance_cpu": 1.0} | ({action: float(acts)} if action else {})
             result = replace(super()._result(job), metrics=metrics, reasons=reasons, log_sha256=logs[job.arm == "new"])
-            return result.with_notes(after=[] if acts or action else [Note(NoteCode.IDLE_HOOK, "it is idle", *HOOK)])
+            return result.with_notes(after=[] if acts or action else [Note(NoteCode.IDLE_HOOK, "it is idle", *hook)])
 
     arms = Arm(name="old", strategy="spread", ref="main"), Arm(name="new", strategy="spread")
     return Trial(replace(a_plan(), arms=arms, **fields)).run(Backend())
@@ -118,6 +139,9 @@ def run_versions(old, new, *, action="", logs=("a", "b"), is_known=True, **field
     [
         ((), {}, "swarmlab_filter of mine no longer has an effect"),
         ((), {"action": "moves"}, "there are no moves any more"),
+        ((), {"action": "moves", "others": (HOOK, ("mine", "score"))}, ""),
+        ((), {"hook": ("mine", "score")}, "the strategy's score no longer has an effect"),
+        ((), {"hook": ("mine", "score"), "others": (("renamed", "score"),)}, ""),
         ((25,), {}, ""),
         ((25,), {"action": "moves"}, ""),
         ((), {"logs": "aa"}, ""),
@@ -135,3 +159,24 @@ def test_a_hook_that_rarely_acts_asks_for_a_scenario(count):
     report = run_versions(range(2, 2 + count), range(2, 2 + count))
     assert any(f"acts at {count} of 30 seeds" in each for each in report.comparisons[0].warnings) == (count < 15)
     assert any("it is idle" in note for note in report.notes) == (count == 0)
+
+
+def test_a_silent_metric_asks_for_no_scenario():
+    assert not run_versions((), (), hook=("mine", "swarmlab_measure")).comparisons[0].warnings
+
+
+def test_a_loss_needs_no_remedy_for_its_lost_effect():
+    rules = ComparisonRules(gates=(parse_gate("imbalance_cpu <= 0.5"),))
+    [found] = run_versions(range(99), (), rules=rules).comparisons
+    assert (found.verdict, found.warnings, found.seeds_needed) == ("worse", (), 0)
+
+
+@pytest.mark.parametrize(
+    ("hook", "idle", "result"), [("swarmlab_gang", "", "a"), ("swarmlab_cost", np.zeros(2), np.arange(2))]
+)
+def test_any_result_of_a_gang_or_cost_is_an_effect(hook, idle, result):
+    notes, function = PluginNotes(), SimpleNamespace(plugin="mine")
+    notes.on_result(hook, function, idle, None, None)
+    assert not notes.list_effective()
+    notes.on_result(hook, function, result, None, None)
+    assert notes.list_effective() == [("mine", hook)]

@@ -38,7 +38,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.own_exits = {
         Exit.OK: "no candidate is worse; with --gate: all thresholds passed",
         Exit.ERROR: "failure, or a candidate is worse; with --gate: a threshold failed, or more work is unfinished",
-        Exit.INCONCLUSIVE: "inconclusive: more seeds or windows are needed",
+        Exit.INCONCLUSIVE: "inconclusive: a trade-off, or more seeds or windows are needed",
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
         Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; reports cover the finished seeds",
     }
