@@ -55,6 +55,11 @@ def imbalance(load: Floats) -> Floats:
     return _ratio(np.sqrt(_mean(np.square(load - mean[..., None]))), mean)
 
 
+def is_unequal(size: NDArray[np.int64]) -> NDArray[np.bool_]:
+    """Return whether all nodes have a resource, but not the same amount of it."""
+    return np.asarray((size != size[..., :1]).any(axis=-1) & (size > 0).all(axis=-1))
+
+
 def density_imbalance(tasks: NDArray[np.float64], sizes: Iterable[NDArray[np.int64]]) -> NDArray[np.float64]:
     """Return the imbalance of the tasks per unit of capacity. `sizes` has the nodes' totals of each resource.
 
@@ -62,7 +67,7 @@ def density_imbalance(tasks: NDArray[np.float64], sizes: Iterable[NDArray[np.int
     """
     least = np.full(tasks.shape[:-1], np.inf)
     for size in sizes:
-        differs = (size != size[..., :1]).any(axis=-1) & (size > 0).all(axis=-1)
+        differs = is_unequal(size)
         if differs.any():
             density = tasks * size.max() / np.maximum(size, 1)
             least = np.where(differs, np.minimum(least, imbalance(density)), least)

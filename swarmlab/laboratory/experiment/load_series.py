@@ -130,6 +130,8 @@ class LoadSeries:
         #: The cluster at the highest allocation of any resource.
         self.fullest: Snapshot | None = None
         self._highest_allocation = 0.0
+        #: Whether the usable nodes differ in size in any sample that was read.
+        self.has_unequal_nodes = False
         #: Samples that are not computed yet, and the shape that each resource has in all of them.
         self._block: list[_NodeSample] = []
         self._shapes: list[tuple[str, tuple[int, ...]]] = []
@@ -193,7 +195,9 @@ class LoadSeries:
             tasks = np.array([sample.tasks[usable] for sample in block], np.float64)
             series["imbalance_tasks"] = quality.imbalance(tasks)
             sizes = [total for name, total in zip(block[0].resources, totals, strict=True) if name in ("cpu", "memory")]
-            series[DENSITY] = quality.density_imbalance(tasks, [size.compress(usable, axis=1) for size in sizes])
+            sizes = [size.compress(usable, axis=1) for size in sizes]
+            series[DENSITY] = quality.density_imbalance(tasks, sizes)
+            self.has_unequal_nodes |= any(quality.is_unequal(size).any() for size in sizes)
         for sample, row in zip(block, np.array([*series.values()]).T.tolist(), strict=True):
             sample.values.update(zip(series, row, strict=True), **sample.affinity)
         if self._all_series:

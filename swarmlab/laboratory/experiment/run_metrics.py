@@ -373,7 +373,7 @@ class RunMetrics:
         run, events, series = self._run, self._events, self._series()
         view = self._cluster.view
         self._add_names(view)
-        if series.get(DENSITY) == series.get("imbalance_tasks"):  # The nodes are equal.
+        if not self._load.has_unequal_nodes:
             series.pop(DENSITY, None)
         if any(VIOLATIONS in host.measure_names.plugins for host in (self._host, *self._host.measuring_hosts)):
             series.pop(VIOLATIONS, None)  # A plugin may have had the name first.

@@ -191,3 +191,8 @@ def test_a_custom_objective_needs_no_reservations():
     Path("shop.yml").write_text("services: {web: {image: box}}")
     result = ab("--workload=shop.yml", SMALL[1], "--candidate-plugin=./mine.py")
     assert ("verdict: same" in result.out, "says little" in result.out) == (True, False), result
+
+
+def test_unequal_nodes_have_a_density_also_if_only_one_is_used():
+    metrics = run_workload("services:count=1,replicas=1", "1x4cpu/8GiB+1x8cpu/16GiB").metrics
+    assert metrics["imbalance_density"] == metrics["imbalance_tasks"] > 0
