@@ -161,9 +161,9 @@ def test_balance_on_unequal_nodes_is_relative_to_their_capacity(large):
     assert "imbalance_density" not in run_workload(workload, "3x4cpu/8GiB").metrics
 
 
-def test_a_strategy_that_moves_tasks_gets_nodes_that_fail_unless_metrics_are_named():
+def test_a_strategy_that_moves_tasks_gets_nodes_that_fail_whatever_the_metrics():
     assert "failures:" in ab("--candidate=rebalance", "--horizon=10s").out
-    assert "poisson:" in ab("--candidate=rebalance", "--horizon=10s", "--metric=packing").out
+    assert "failures:" in ab("--candidate=rebalance", "--horizon=10s", "--metric=packing").out
 
 
 @pytest.mark.quick
