@@ -95,7 +95,7 @@ def plot_charts(grid: ChartGrid) -> "Figure":
                     mark.x, mark.y, mark.style, color=mark.colour, linewidth=mark.width, label=mark.label
                 )
                 if mark.symbol:
-                    line.set(marker=mark.symbol, markersize=4.5, markerfacecolor="white")
+                    line.set(marker=mark.symbol, markersize=4.5, markerfacecolor="white", clip_on=False)
         axis.set_title(title, loc="left")
         axis.set_xticks(list(x.ticks), list(x.ticks.values()))
         axis.set_yticks(list(y.ticks), list(y.ticks.values()))
