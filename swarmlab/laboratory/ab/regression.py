@@ -22,6 +22,7 @@ UNJUDGED = "unjudged change"
 _OF_OWN_RULES = ("goal_cost", "broken_affinity", VIOLATIONS)
 #: Metrics that count actions, whichever hook or method takes them.
 _ACTIONS = ("moves", "preemptions", "resizes", "boots")
+_PLACING = {"swarmlab_filter", "swarmlab_score", "swarmlab_affinity"}
 _ACCEPT = "--accept-metrics (in CI, the label swarmlab-accept-metrics)"
 
 
@@ -52,7 +53,8 @@ def list_lost_effects(runs: RunPairs) -> list[str]:
         return []
     if dead := sorted(_name_effective(old) - _name_effective(new)):
         return [f"{name} no longer has an effect" for name in dead]
-    if any(hook not in ("score", "swarmlab_rebalance") for _, hook in count_effective(new)):
+    hooks = {hook for _, hook in count_effective(new)}
+    if hooks and hooks <= _PLACING:
         return []  # A plugin's other placements may have made the actions of built-in code needless.
     before, after = ({name for name in _ACTIONS for run in arm if run.metrics.get(name)} for arm in (old, new))
     return [f"there are no {name} any more" for name in sorted(before - after)]

@@ -67,7 +67,7 @@ def list_prices(effects: Sequence[MetricChange]) -> list[MetricChange]:
     preempts = any(effect.metric == "preemptions" and effect.worse_seeds for effect in effects)
     prices = []
     for effect in effects:
-        is_by_failures = effect.metric == "restarts" and effect.baseline and not preempts
+        is_by_failures = effect.metric == "restarts" and effect.baseline > effect.floor and not preempts
         if effect.role == "price" and not (is_by_failures and effect.verdict == INCONCLUSIVE):
             prices.append(effect)
     return prices
