@@ -113,7 +113,9 @@ def create_board() -> Dashboard:
         .with_panel(verdict(*_unjudged_sentences()))
         .with_panel(results())
         .with_panel(loads(RUN))
+        .with_row(Row("Task counts"))
         .with_panel(placements(RUN))
+        .with_row(Row("Metrics"))
         .with_panel(repeated(_judged_over_time(), "measure"))
         .with_panel(notes())
         .with_panel(empty_nodes(RUN))
@@ -152,10 +154,14 @@ def _judged_variable() -> QueryVariable:
     sampled_measures = f"last_over_time(swarmlab_arm_measure{{{RUN}}}[$__range])"
     # Runs before 0.9.0 list no charts, and have the name only in a description.
     judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes",verdict!="same"') + f" and on (measure) {sampled_measures}"
+    same = stored(_MEASURE_POSITION, f'{RUN},judged="yes"') + f" and on (measure) {sampled_measures} != 0"
     others = f'last_over_time(swarmlab_arm_measure{{{RUN},measure!~"{"|".join(_MEASURES)}"}}[$__range])'
     unjudged = unless_any(f"group by (measure) ({others})", stored(_INFO, RUN))
     named = with_label(
-        first_of(f"({judged})", unjudged, with_label(ALWAYS, "measure", "packing")), "name", "$1", "measure"
+        first_of(f"({judged})", f"bottomk(1, {same})", unjudged, with_label(ALWAYS, "measure", "packing")),
+        "name",
+        "$1",
+        "measure",
     )
     named = _by_label(named, "name", "measure", {measure: describe_metric(measure) for measure in _SHARES})
     named = _by_label(named, "name", "description", {".*, the (.*)": "$1"})
@@ -286,16 +292,18 @@ def all_verdicts() -> table.Panel:
         "Candidate",
         ["Position", "Verdict"],
     )
-    return _with_verdicts(panel.height(8), list(_VERDICTS.items())).override_by_name("Candidate", [_WRAPPED])
+    return _with_verdicts(panel.height(8), list(_VERDICTS.items()), 110).override_by_name("Candidate", [_WRAPPED])
 
 
-def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> table.Panel:
+def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]], width: int = 230) -> table.Panel:
     """Return the table with texts in its column "Verdict", whose values are their positions."""
     coloured = [
         setting("mappings", [value_texts(dict(enumerate(texts)))]),
         setting("custom.cellOptions", {"type": "color-text"}),
     ]
-    return panel.override_by_name("Verdict", [*coloured, setting("custom.width", 230), setting("custom.align", "left")])
+    return panel.override_by_name(
+        "Verdict", [*coloured, setting("custom.width", width), setting("custom.align", "left")]
+    )
 
 
 def _judged_cells() -> list[str]:

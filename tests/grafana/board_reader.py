@@ -218,9 +218,11 @@ class OpenBoard:
         return {title for title in self.panels if self._lacks_a_value(title) and not title.endswith(_MEASURED)}
 
     def _lacks_a_value(self, title: str) -> bool:
-        """Queries with the same legend are parts of one result."""
-        legends = [target["legendFormat"] for target in self.panels[title][0]["targets"]]
-        return set(legends) != {legend for legend, found in zip(legends, self._queries(title), strict=True) if found}
+        """The queries of a table, of sentences and of the arms' lines are parts of one result."""
+        panel = self.panels[title][0]
+        if panel["type"] == "table" or panel["targets"][0]["legendFormat"] in ("{{text}}", "{{title}}{{suffix}}"):
+            return not any(self._queries(title))
+        return not all(self._queries(title))
 
     def line_colours(self, title: str) -> dict[str, str]:
         """Return {arm: colour} for the lines of a graph that have a fixed colour."""
