@@ -16,7 +16,7 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WO
 from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.ab.verdict_rule import TRADE_OFF
+from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
 from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
@@ -159,7 +159,7 @@ def _write_headline(report: TrialReport) -> list[str]:
     ]
     if report.plan.baseline_count > 1:
         best = [_name_best(name, rivals, "all baselines") for name, rivals in by_objective.items()]
-        return best + trades + baseline_lines(report)
+        return best + trades + baseline_lines(report) + _suggest_seeds(report)
     lines = [_name_best(name, rivals, report.plan.arms[0].name) for name, rivals in by_objective.items()]
     lines += trades
     if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
@@ -168,7 +168,16 @@ def _write_headline(report: TrialReport) -> list[str]:
     for verdict, words in gated:
         if names := [one.candidate for one in comparisons if one.aim is None and one.verdict == verdict]:
             lines.append(f"{words}: {join_texts(names)}.")
-    return lines
+    return lines + _suggest_seeds(report)
+
+
+def _suggest_seeds(report: TrialReport) -> list[str]:
+    plan = report.plan
+    undecided = [one for one in report.comparisons if one.verdict == INCONCLUSIVE and one.basis in ("", OPEN_GAIN)]
+    needed = max((one.seeds_needed for one in undecided), default=0)
+    if not needed or any((plan.window, plan.has_instances, plan.same_tasks)):
+        return []
+    return [f"More seeds can decide about {join_texts([one.candidate for one in undecided])}; try --seeds {needed}."]
 
 
 def _name_best(objective: str, rivals: Sequence[Comparison], baseline: str) -> str:
@@ -303,8 +312,10 @@ def _format_range(effect: MetricChange) -> str:
         return format_change(replace(effect, rare_seeds=0))
     if effect.low is None or effect.high is None or effect.low == effect.high:
         return ""
-    if effect.change_low is None or effect.change_high is None:
+    if effect.change is None:
         return f"{format_difference(effect.low)}..{format_difference(effect.high)}"
+    if effect.change_low is None or effect.change_high is None:
+        return f"{100 * effect.change:+.0f}%"
     ends = (f"{100 * end:+.{0 if abs(end) >= 0.1 else 1}f}" for end in (effect.change_low, effect.change_high))
     return f"{'..'.join(ends)}%"
 

@@ -77,6 +77,7 @@ def test_a_gain_is_no_possible_loss():
     assert "a loss in memory imbalance is not ruled out, since only 2 of 30" in verdict_sentence(found, "old")
     gated = compare("imbalance_cpu <= -10", imbalance_cpu=[each - 10 for each in NOISE])
     assert (gated.verdict, describe_possible_loss(gated)) == ("inconclusive", "")
+    assert describe_possible_loss(compare("packing >= +10", packing=[each + 10 for each in NOISE])) == ""
 
 
 def test_a_ruled_out_loss_is_not_named():
@@ -179,5 +180,12 @@ def test_any_result_of_a_gang_or_cost_is_an_effect(hook, idle, result):
     notes, function = PluginNotes(), SimpleNamespace(plugin="mine")
     notes.on_result(hook, function, idle, None, None)
     assert not notes.list_effective()
-    notes.on_result(hook, function, result, None, None)
+    notes.on_result(hook, function, result, None, object())
     assert notes.list_effective() == [("mine", hook)]
+
+
+@pytest.mark.parametrize("has_instances", [False, True])
+def test_the_headline_of_several_candidates_estimates_the_seeds(has_instances):
+    arms = name_arms([Arm(strategy=name) for name in ("old", "new", "other")])
+    report = Trial(replace(a_plan(seeds=3), arms=arms, has_instances=has_instances)).run(SyntheticBackend(noise=0.2))
+    assert ("new and other; try --seeds 30." in to_overview(report).headline[-1]) != has_instances
