@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
-from swarmlab.laboratory.ab.intervals import estimate_seeds, interim_looks
+from swarmlab.laboratory.ab.intervals import estimate_seeds
 from swarmlab.laboratory.ab.summary import describe_possible_loss, format_apart, verdict_sentence
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.runs import Arm, RunReasons, name_arms
@@ -116,7 +116,8 @@ def test_the_headline_names_a_trade_off(names):
 
 
 def test_several_candidates_skip_the_first_analysis():
-    assert [interim_looks(30, error=0.05 / count) for count in (2, 3)] == [(10, 20, 30), (20, 30)]
+    plans = [replace(a_plan(), arms=name_arms([Arm(strategy=name) for name in names])) for names in ("abc", "abcd")]
+    assert [plan.analyses for plan in plans] == [(10, 20, 30), (20, 30)]
 
 
 def run_versions(old, new, *, action="", hook=HOOK, others=(), logs=("a", "b"), is_known=True, **fields):
