@@ -144,7 +144,7 @@ def test_a_copy_in_the_plugin_process_also_waits_for_a_service(tmp_path):
 def test_another_error_of_a_custom_metric_is_not_skipped(run):
     @hookimpl
     def swarmlab_measure(view):
-        return {"count": view.group_of("api").count}
+        return {"count": {each.name: each.replicas for each in view.services.values()}["api"]}
 
     with pytest.raises(api.PluginError, match="api"):
         run(PAIR, plugins=[swarmlab_measure], late=["api"])

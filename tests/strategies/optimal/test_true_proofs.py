@@ -140,7 +140,7 @@ def test_a_filter_that_opens_nodes_prevents_a_proof():
 
 def test_affinity_to_a_later_group_prevents_a_proof():
     services = [
-        a_service("a", 1, labels={"swarmlab.affinity.x": "service==b", "swarmlab.priority": "1"}),
+        a_service("a", 1, labels={"swarmlab.affinity.x": "service==b else service==c", "swarmlab.priority": "1"}),
         a_service("b", 1),
     ]
     tasks = [task for each in services for task in tasks_of(each, 1)]
