@@ -7,7 +7,6 @@ from itertools import pairwise
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.scheduling.facts.job_labels import has_slot_number
-from swarmlab.scheduling.facts.task_states import is_excluded
 
 #: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
 START = 60 * api.SECOND
@@ -91,6 +90,8 @@ def find_problems(
         now: Present time.
         lost: Nodes that are down. Their tasks keep the last reported state, but do not serve.
     """
+    from swarmlab.scheduling.facts.task_states import is_excluded  # It loads the store, which lists do not need.
+
     by_place: dict[tuple[int, str], list[api.Task]] = defaultdict(list)
     excluded = {place_of(task) for task in tasks if is_excluded(task)}
     outdated = [task for task in tasks if place_of(task) in excluded and _serves(task, lost)]
