@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
+from swarmlab.framework.process.system_calls import memfd_create
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
@@ -66,7 +67,7 @@ class ForkServer:
     def with_libraries(self, request: ForkRequest, libraries: LibraryImports) -> "ForkServer | None":
         """Return a fork of this server that has imported them; None if its own forks could not share them."""
         # A packet is too small for them.
-        with os.fdopen(os.memfd_create("libraries"), "w+b") as file:
+        with os.fdopen(memfd_create("libraries"), "w+b") as file:
             file.write(msgspec.msgpack.encode(libraries))
             file.seek(0)
             server = ForkServer(lambda control: ForkedProcess(self, replace(request, preloads=True), control, file))
