@@ -86,6 +86,8 @@ NOT_CORES = {
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
     "swarmlab/plugin/hosting/ladders.py",  # gives up a slow shortcut, which changes no decision
     "swarmlab/plugin/hosting/plain/plain_calls.py",  # the same
+    "swarmlab/plugin/hosting/formulas/tracing.py",  # the same
+    "swarmlab/plugin/hosting/formulas/substitutes.py",  # tells objects apart without running their code
     "swarmlab/plugin/hosting/named_values.py",  # looks for clocks in the code of authors
     "swarmlab/plugin/hosting/purity.py",  # tells objects apart without running their code
     "swarmlab/plugin/hosting/loading.py",  # finds and imports plugin files

@@ -5,15 +5,18 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, Host
+from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.hosting.shortcuts import find_changing
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
+from swarmlab.testing.shortcut_checks import list_traceable
 
 
-def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]:
-    """Yield a sentence for each function, from a trial with this group."""
+def describe_calls(host: Host, group: Group, view: ClusterView, *, has_threads: bool = False) -> Iterator[str]:
+    """Yield sentences for each function, from a trial with this group. `has_threads`: its code has started some."""
     hooks, own = host.hooks, None if is_shipped(type(host.strategy)) else find_own_score(host.strategy)
     by_hook: dict[str, Sequence[HookFunction]] = {
         "score": [own] if own else [],
@@ -36,3 +39,7 @@ def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]
         else:
             way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
         yield f"{hook} of {function.plugin} {way}"
+    assert isinstance(view, StepwiseView)
+    for hook, function in list_traceable(host):
+        formulas = FormulaCache(FormulaTracer(function, lambda: has_threads), is_filter=hook == "swarmlab_filter")
+        yield f"{hook} of {function.plugin} {formulas.describe(group, view)}"

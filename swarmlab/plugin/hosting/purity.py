@@ -143,13 +143,18 @@ def find_doubt(function: Callable[..., Any], *, is_plain: bool) -> str:
 
     A function over columns must also compute the result for each node from that node alone.
     """
+    return prove_purity(function, is_plain=is_plain)[0]
+
+
+def prove_purity(function: Callable[..., Any], *, is_plain: bool) -> tuple[str, list[object]]:
+    """Return `find_doubt`, and all that a pure function may read. The same objects give the same results."""
     proof = _Proof(_PLAIN if is_plain else _COLUMNS)
     try:
         proof.check_value(function, "it", "the function")
         proof.check_changes()
     except _Doubt as doubt:
-        return str(doubt)
-    return ""
+        return str(doubt), []
+    return "", proof.values
 
 
 @lru_cache(4096)
@@ -222,14 +227,17 @@ def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -
         return "imports a module" if "IMPORT" in name else f"needs the instruction {name}"
     if (member := _to_member(step)) is not None:
         return _check_member(*member, rules)
-    if name == "IS_OP" and not (
-        is_constant and (before.opname != "LOAD_CONST" or before.argval in (None, True, False))
-    ):
+    if name == "IS_OP" and not (is_constant and _is_singleton(before)):
         return "compares with `is`"
     if rules.is_by_entry and (name == "BINARY_SUBSCR" or (name == "BINARY_OP" and step.argrepr[0] in "[@%")):
         is_key = is_constant and isinstance(before.argval, str) and step.argrepr in ("", "[]")
         return "" if is_key else "may combine the entries of several nodes"
     return ""
+
+
+def _is_singleton(constant: dis.Instruction) -> bool:
+    """Return whether it loads None, True, False or a built-in name. Python 3.14 compares the latter for `any(...)`."""
+    return constant.argrepr.isidentifier() or constant.argrepr.startswith("<")
 
 
 def _find_change(step: dis.Instruction) -> int:
@@ -267,6 +275,8 @@ class _Proof:
         #: The values that were checked, by their ids. Holding them keeps those apart.
         self._seen: dict[tuple[int, ...], object] = {}
         self._entries = self._depth = 0
+        #: Each value that was read, in order. A container stands before and after its entries.
+        self.values: list[object] = []
         #: The widest change that any code makes, with its place; and {change: a name whose value it could change}.
         self._change, self._exposed = (_NOTHING, ""), dict[int, str]()
 
@@ -279,7 +289,9 @@ class _Proof:
     def check_value(self, value: Any, name: str, place: str) -> None:
         """Check a value that the code at `place` reads under this name."""
         kind = type(value)
-        key = (id(value.__func__), id(value.__self__)) if kind is types.MethodType else (id(value),)
+        parts = (value.__func__, value.__self__) if kind is types.MethodType else (value,)
+        key = tuple(map(id, parts))
+        self.values += parts
         if kind in _SCALARS or id(value) in self._listed or key in self._seen:
             return
         self._seen[key], self._depth = value, self._depth + 1
@@ -306,8 +318,12 @@ class _Proof:
         if self._entries > MOST_ENTRIES:
             raise _Doubt(f"{place} uses {name}, and so more than {MOST_ENTRIES:,} entries")
         for entries in (value, value.values()) if isinstance(value, dict) else (value,):
-            for entry in () if _SCALARS.issuperset(map(type, entries)) else entries:
+            if _SCALARS.issuperset(map(type, entries)):
+                self.values += entries
+                continue
+            for entry in entries:
                 self.check_value(entry, name, place)
+        self.values.append(value)
 
     def _check_function(self, function: types.FunctionType, owner: tuple[object, ...]) -> None:
         code, rules = function.__code__, self._rules
@@ -316,6 +332,7 @@ class _Proof:
         def locate(line: int) -> str:
             return f"line {line} of {code.co_filename.rpartition(os.sep)[2]}"
 
+        self.values += code, function.__doc__
         start = locate(code.co_firstlineno)
         if rules.members & vars(function).keys() or len(owner) > code.co_argcount:
             raise _Doubt(f"{start} defines no ordinary function")

@@ -203,6 +203,19 @@ def find_refused(group: Group, view: ClusterView) -> Flags:
     return refused
 
 
+def raise_apart(firsts: Iterable[float]) -> list[float]:
+    """Return the first entries of distinct, sorted tuples, each raised a little to keep their order."""
+    huge = 1e15  # It stands for an infinite entry.
+    raised, least = [], -huge
+    for first in firsts:
+        # Calls of `min` and `max` would take most of the time of a formula with tuples.
+        value = first if first < huge else huge
+        value = value if value > least else least
+        raised.append(value)
+        least = value + (1e-8 if -1 <= value <= 1 else 1e-8 * abs(value))
+    return raised
+
+
 def fill_undefined(scores: Floats) -> Floats:
     """Return the scores with the lowest one in place of each NaN."""
     if not (undefined := np.isnan(scores)).any():

@@ -40,5 +40,13 @@ class StepwiseView(ClusterView):
         """
 
     @abstractmethod
+    def count_active(self) -> Ints:
+        """Return the length of each list of `_list_node_tasks`."""
+
+    @abstractmethod
+    def count_kind(self, kind: str) -> Ints:
+        """Return the tasks without a service and of this kind in each list. The next call may change the column."""
+
+    @abstractmethod
     def find_tied_room(self, group: Group) -> Ints | None:
         """Return the `capacity` of the group if that looks ahead to tasks which must be with it; else None."""

@@ -42,6 +42,7 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occu
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
@@ -582,10 +583,10 @@ class SchedulerColumns(NodeColumns):
     ) -> tuple[RepeatedFailure, ...]:
         changes = tuple(changes)
         self.affinity_index.apply_commit(changes)
-        if (lists := self._node_cache.get(NodeTaskLists)) is not None:
+        for follower in filter(None, map(self._node_cache.get, (NodeTaskLists, TaskCounts))):
             formerly_pending = tuple(formerly_pending)
             states = (state for change in changes for state in (change.old, change.object))
-            lists.apply_commit(self.version, view.version, chain(states, formerly_pending))
+            follower.apply_commit(self.version, view.version, chain(states, formerly_pending))
         return super().apply_commit(view, changes, formerly_pending)
 
     def follow(self, view: Snapshot) -> None:

@@ -27,6 +27,7 @@ from swarmlab.scheduling.scheduler.branches import BranchCache, View
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
 from swarmlab.scheduling.scheduler.object_views import ServiceViewCache, TaskViewCache
 from swarmlab.scheduling.scheduler.run_times import load_run_times
 from swarmlab.scheduling.scheduler.tied_groups import FollowingGroup
@@ -92,6 +93,10 @@ class SharedViewState(Generic[View]):
     @cached_property
     def task_lists(self) -> NodeTaskLists:
         return self.base.cached(NodeTaskLists, lambda: NodeTaskLists(self.base.node_rows.index, self.snapshot.version))
+
+    @cached_property
+    def task_counts(self) -> TaskCounts:
+        return self.base.cached(TaskCounts, lambda: TaskCounts(self.base.node_rows.index))
 
     @property
     def snapshot(self) -> Snapshot:

@@ -21,9 +21,9 @@ from swarmlab.plugin.objects import CORE, GIB, ServiceView, TaskView
 #: Most columns for one function.
 MOST_COLUMNS = 40
 #: Members of a node that last as long as its object, and those that only time and usage change.
-_LASTING = ("id", "name", "hostname", "role", "availability", "state", "ready")
+LASTING_MEMBERS = ("id", "name", "hostname", "role", "availability", "state", "ready")
 _PASSING = ("age", "suspect", "measured_cpus", "measured_memory_gib")
-_OPERATORS = split_words(
+SPECIAL_METHODS = split_words(
     "eq ne lt le gt ge hash repr str format len bool iter reversed contains getitem setitem delitem getattr add "
     "radd iadd mul rmul imul or ror ior"
 )
@@ -105,9 +105,7 @@ class NodeCases:
     def _read_column(self, member: str, argument: Any) -> tuple[_Column, _Column]:
         """Return the value for each case, and numbers that are equal only where the values are."""
         reader, places = self._reader, self._places
-        if member == "label":
-            record_name("node label", argument)
-        if member in ("label", "labels", *_LASTING):
+        if member in ("label", "labels", *LASTING_MEMBERS):
             cache = reader.objects.nodes.cache
             if (member, argument) not in cache:
                 cache[member, argument] = self._read_nodes(member, argument)
@@ -222,7 +220,7 @@ class _Probe:
         return self._cases.columns[member, argument].item(self._case)
 
 
-for _operator in _OPERATORS:
+for _operator in SPECIAL_METHODS:
     setattr(_Probe, f"__{_operator}__", _Probe._escape)
 
 
@@ -244,6 +242,7 @@ class _LabelsProbe(_Probe):
 
     def get(self, key: str, default: Any = None) -> Any:
         found = self._read("label", key)
+        record_name("node label", key)
         return default if found is None else found
 
     def __contains__(self, key: str) -> bool:
@@ -287,5 +286,5 @@ def _to_property(member: str) -> property:
     return property(lambda probe: probe._cases.columns[member].item(probe._case))
 
 
-for _member in ("cpus", "free_cpus", "memory_gib", "free_memory_gib", *_LASTING, *_PASSING):
+for _member in ("cpus", "free_cpus", "memory_gib", "free_memory_gib", *LASTING_MEMBERS, *_PASSING):
     setattr(_NodeProbe, _member, _to_property(_member))

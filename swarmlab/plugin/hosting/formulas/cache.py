@@ -1,0 +1,113 @@
+"""Keeps the formulas of one function in the manager, for as long as they hold and save time."""
+
+import math
+from collections.abc import Hashable, Mapping
+from typing import Any, Protocol
+
+from swarmlab.plugin.decisions import Refusals, Scores
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.formulas.evaluation import evaluate_formula
+from swarmlab.plugin.hosting.formulas.formula import (
+    MOST_BYTES,
+    MOST_FACTS,
+    Fact,
+    Formula,
+    decode_formula,
+    find_first_doubt,
+)
+from swarmlab.plugin.hosting.formulas.inputs import InputReader, read_fact
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
+from swarmlab.plugin.views import ClusterView
+
+#: Most formulas that are kept for one function, and their most bytes.
+MOST_FORMULAS, MOST_KEPT_BYTES = 1000, 4 * MOST_BYTES
+#: The *credit* is the time that formulas may still waste, in ordinary calls. Each ordinary call adds a little.
+MOST_CREDIT, CALL_CREDIT = 50, 0.02
+#: The time of a round trip, and that of one run of a trace, in calls for a single node.
+ROUND_TRIP_COST, RUN_COST = 200, 40
+
+
+class Tracer(Protocol):
+    """A `FormulaTracer`, usually in another process."""
+
+    def read_version(self) -> int: ...
+
+    def trace(self, group: Group, view: ClusterView, options: Mapping[str, Any], is_filter: bool, /) -> bytes: ...
+
+
+class FormulaCache:
+    """The formulas of one filter or score, by the values of the facts that any of them has."""
+
+    def __init__(self, tracer: Tracer, *, is_filter: bool) -> None:
+        self._tracer, self._is_filter = tracer, is_filter
+        self._inputs = InputReader()
+        self._credit: float = MOST_CREDIT
+        self._has_served = False
+        self._formulas: dict[Hashable, Formula] = {}
+        self._bytes = 0
+        self._facts: tuple[Fact, ...] = ()
+        #: What all of the formulas were traced with.
+        self._version = 0
+        self._options: Mapping[str, Any] = {}
+        #: The `activity` at which that version was read.
+        self._activity = object()
+
+    def evaluate(self, group: Group, view: StepwiseView, activity: object) -> Refusals | Scores | None:
+        """Return the result of the function; None if it has to be called.
+
+        `activity` has another value whenever other code may have run in the function's process.
+
+        Raises:
+            InvalidResult: The formula is malformed. From then on, the function has to be called.
+        """
+        if not len(view.nodes) or not (self._credit > 0 or self._may_hit(group, view)):
+            self._credit += CALL_CREDIT
+            return None
+        self._has_served = False
+        self._drop_outdated(view.options, activity)
+        formula = self._formulas.get(self._to_key(group, view))
+        if formula is None and self._credit <= 0:
+            return None
+        formula = formula or self._trace(group, view)
+        result = evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
+        self._has_served = result is not None
+        self._credit = min(self._credit + 1, MOST_CREDIT) if self._has_served else self._credit - 1
+        return result
+
+    def describe(self, group: Group, view: StepwiseView) -> str:
+        """Return whether the function has a formula for this group, as the rest of a sentence."""
+        formula = self._trace(group, view)
+        if formula.doubt:
+            return f"has no formula: {formula.doubt}"
+        doubt = find_first_doubt(formula.variants)
+        return f"has a formula, except where {doubt}" if doubt else "has a formula, so distinct tasks need no calls"
+
+    def _may_hit(self, group: Group, view: StepwiseView) -> bool:
+        """Return whether a formula will probably serve. That needs no credit, so an expensive trace can pay off."""
+        return self._has_served and self._to_key(group, view) in self._formulas
+
+    def _drop_outdated(self, options: Mapping[str, Any], activity: object) -> None:
+        version = self._version if activity == self._activity else self._tracer.read_version()
+        self._activity = activity
+        if version != self._version or options != self._options:
+            self._version, self._options = version, dict(options)
+            self._clear()
+
+    def _trace(self, group: Group, view: StepwiseView) -> Formula:
+        credit, self._credit = self._credit, -math.inf  # After a fault, it stays so.
+        data = self._tracer.trace(group, view, view.options, self._is_filter)
+        formula = decode_formula(data, len(view.nodes))
+        self._credit = credit - 2 - RUN_COST * formula.runs / (ROUND_TRIP_COST + len(view.nodes))
+        facts = tuple(sorted({*self._facts, *formula.facts}))
+        if facts != self._facts or len(self._formulas) >= MOST_FORMULAS or self._bytes > MOST_KEPT_BYTES:
+            self._facts = facts if len(facts) <= MOST_FACTS else formula.facts
+            self._clear()
+        self._formulas[self._to_key(group, view)] = formula
+        self._bytes += len(data)
+        return formula
+
+    def _clear(self) -> None:
+        self._formulas, self._bytes = {}, 0
+
+    def _to_key(self, group: Group, view: StepwiseView) -> Hashable:
+        return len(view.nodes), *[read_fact(fact, group, view) for fact in self._facts]

@@ -1,0 +1,76 @@
+"""The operations of formulas. Each takes floats or columns of floats, and rounds exactly as Python does."""
+
+import math
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+import numpy as np
+
+#: Functions of `math` that NumPy may round otherwise. The manager calls them for each node.
+MATH_FUNCTIONS = ("exp", "log", "log2", "log10", "log1p", "tanh", "hypot", "pow", "fabs")
+
+
+class Operator(NamedTuple):
+    """A function, and the numbers of operands that it takes."""
+
+    function: Callable[..., Any]
+    operands: range
+    #: Its time for each operand, compared with that of an addition.
+    cost: int = 1
+
+
+def _call_or_nan(function: Callable[..., float], *operands: float) -> float:
+    try:
+        return function(*operands)
+    except (ArithmeticError, TypeError, ValueError):
+        return math.nan  # The formula tests for it, and leaves the error to a call.
+
+
+def _map_over_nodes(function: Callable[..., float], *operands: Any) -> Any:
+    columns = np.broadcast_arrays(*operands)
+    lists = [column.ravel().tolist() for column in columns]
+    try:
+        results = list(map(function, *lists))
+    except (ArithmeticError, TypeError, ValueError):
+        results = list(map(partial(_call_or_nan, function), *lists))
+    return np.array(results, np.float64).reshape(columns[0].shape)
+
+
+def _for_each_node(function: Callable[..., float]) -> Operator:
+    return Operator(partial(_map_over_nodes, function), range(1, 17), cost=20)
+
+
+_ONE, _TWO = range(1, 2), range(2, 3)
+OPERATORS: Mapping[str, Operator] = {
+    "add": Operator(np.add, _TWO),
+    "sub": Operator(np.subtract, _TWO),
+    "mul": Operator(np.multiply, _TWO),
+    "truediv": Operator(np.divide, _TWO),
+    "floordiv": Operator(np.floor_divide, _TWO, cost=10),
+    "mod": Operator(np.remainder, _TWO, cost=10),
+    # `np.power` differs from `**` in the last digit.
+    "pow": Operator(np.float_power, _TWO, cost=10),
+    # `np.minimum` and `np.maximum` differ for NaN.
+    "min": Operator(lambda first, second: np.where(second < first, second, first), _TWO),
+    "max": Operator(lambda first, second: np.where(second > first, second, first), _TWO),
+    "neg": Operator(np.negative, _ONE),
+    "pos": Operator(np.positive, _ONE),
+    "abs": Operator(np.abs, _ONE),
+    "floor": Operator(np.floor, _ONE),
+    "ceil": Operator(np.ceil, _ONE),
+    "trunc": Operator(np.trunc, _ONE),
+    "round": Operator(np.rint, _ONE),
+    "math.sqrt": Operator(np.sqrt, _ONE),
+    "round to": _for_each_node(lambda value, digits: round(value, int(digits))),
+    "sum": _for_each_node(lambda *terms: sum(terms)),
+    **{f"math.{name}": _for_each_node(getattr(math, name)) for name in MATH_FUNCTIONS},
+}
+COMPARISONS: Mapping[str, Callable[[Any, Any], Any]] = {
+    "lt": np.less,
+    "le": np.less_equal,
+    "gt": np.greater,
+    "ge": np.greater_equal,
+    "eq": np.equal,
+    "ne": np.not_equal,
+}
