@@ -50,3 +50,7 @@ class StepwiseView(ClusterView):
     @abstractmethod
     def find_tied_room(self, group: Group) -> Ints | None:
         """Return the `capacity` of the group if that looks ahead to tasks which must be with it; else None."""
+
+    @abstractmethod
+    def is_unrelated(self, group: Group) -> bool:
+        """Return whether no preference, term or rule of a pod relates the group's nodes to each other."""
