@@ -68,8 +68,8 @@ def scheduler_bench(
 
     Returns:
         The parameters; `seconds_total` and its parts `seconds_decide` (columns, queue, filters, strategy, records) and
-        `seconds_commit` (the store); `seconds_cpu`, the CPU time, which hardly depends on
-        other load; `placed`; `groups`; and `peak_rss_bytes` of the process so far.
+        `seconds_commit` (the store); `seconds_cpu`, the CPU time without that of a plugin process, which hardly
+        depends on other load; `placed`; `groups`; and `peak_rss_bytes` of the process so far.
 
     Raises:
         RuntimeError: Not all tasks were placed.

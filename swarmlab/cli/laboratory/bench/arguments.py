@@ -23,7 +23,11 @@ def scheduler_arguments(parser: Parser) -> None:
     parser.switch("--one-off", "create tasks without a service")
     parser.switch("--distinct", "with --one-off: make all tasks different, so that none are scheduled as a group")
     parser.switch("--all-hooks", "load a plugin that implements every hook")
-    parser.switch("--own-process", "run this plugin and code from files in the plugin process, as a live cluster does")
+    parser.switch(
+        "--own-process",
+        "run this plugin and code from files in the plugin process, as a live cluster does; "
+        "seconds_total includes that process, and seconds_cpu does not",
+    )
     parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
     parser.value("--strategy", "NAME|FILE:CLASS", "strategy that places the tasks (default spread)")
 

@@ -92,27 +92,27 @@ class FormulaTracer:
         """Return the encoded `Formula`."""
         doubt, values = self._prove()
         if doubt:
-            return _encode_doubt(Formula(), doubt)
+            return _encode(Formula(doubt=doubt), len(view.nodes))
         arguments = self._calls.prepare(view, group, options=PluginOptions(options, self._plugin))
         functions = [value for value in values if type(value) is FunctionType]
         trace = _Trace(self._calls, arguments, functions, is_filter=is_filter)
         places = np.arange(len(view.nodes))
-        formula = Formula(reason=self._calls.read_reason() if is_filter else "")
         try:
             variants = trace.find_variants(NodeCases(self._calls.reader, group, places, np.zeros_like(places)))
-            formula = replace(formula, variants=variants)
+            formula = Formula(variants=variants, reason=self._calls.read_reason())
         except _NoFormula as error:
-            formula = replace(formula, doubt=str(error))
-        try:
-            data = msgspec.msgpack.encode(replace(formula, facts=tuple(sorted(trace.facts)), runs=trace.runs))
-            decode_formula(data, len(places))  # A large function is no fault.
-        except (InvalidResult, UnicodeError) as error:
-            return _encode_doubt(Formula(runs=trace.runs), str(error))
-        return data
+            formula = Formula(doubt=str(error))
+        return _encode(replace(formula, facts=tuple(sorted(trace.facts)), runs=trace.runs), len(places))
 
 
-def _encode_doubt(formula: Formula, doubt: str) -> bytes:
-    return msgspec.msgpack.encode(replace(formula, doubt=doubt.encode(errors="replace").decode()))
+def _encode(formula: Formula, nodes: int) -> bytes:
+    """Return the formula, or a doubt if the manager would refuse it: a large function is no fault."""
+    try:
+        data = msgspec.msgpack.encode(formula)
+        decode_formula(data, nodes)
+    except (InvalidResult, UnicodeError) as error:
+        return msgspec.msgpack.encode(Formula(doubt=str(error), runs=formula.runs))
+    return data
 
 
 class _Trace:

@@ -1,0 +1,213 @@
+"""A formula lasts exactly as long as it holds, and the manager trusts none."""
+
+import os
+import signal
+import time
+from contextlib import closing
+
+import msgspec
+import pytest
+
+from swarmlab import api
+from swarmlab.plugin import Group, Host, reload_plugins
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.formulas import FormulaCache, cache
+from swarmlab.plugin.hosting.formulas.formula import (
+    Block,
+    Constant,
+    Doubt,
+    Fact,
+    Failure,
+    Fork,
+    Formula,
+    Input,
+    Operation,
+    Result,
+    Variant,
+    decode_formula,
+)
+from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.testing import SchedulerHarness, a_node, a_task
+
+NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
+HEAD = "from swarmlab.plugin import *\nSIGN, TABLE, SEEN = 1, {'signs': [1]}, []\n"
+
+
+def hook(name, body):
+    return f"@hookimpl\ndef swarmlab_{name}:\n    {body}\n"
+
+
+BY_SIGN = hook("score(node)", "return SIGN * TABLE['signs'][-1] * node.cpus")
+
+
+@pytest.fixture
+def start(catalog, tmp_path):
+    def start(source, *, catalog=catalog, strict=True):
+        (tmp_path / "mine.py").write_text(HEAD + source)
+        host = Host.load("spread", [str(tmp_path / "mine.py")], strict=strict, catalog=catalog)
+        return SchedulerHarness(NODES, [], host=host)
+
+    return start
+
+
+def add_task(harness):
+    """Place a task of a new kind, and return its node."""
+    name = f"t{len(harness.view.tasks())}"
+    harness.create(a_task(name, slot=0, service_annotations=api.Annotations(name)))
+    return harness.task(name).node_id
+
+
+def test_one_trace_serves_all_tasks_and_outlasts_changes_of_nodes(start, calls):
+    harness = start(hook("score(task, node)", "return node.cpus + (task.service == 'db') - node.count(task.service)"))
+    assert [add_task(harness) for _ in range(2)] == ["n2"] * 2
+    calls.clear()
+    harness.change(api.Node, "n2", spec=api.NodeSpec(availability=api.Availability.PAUSE))
+    assert add_task(harness) == "n1"
+    assert not calls
+
+
+def test_an_observer_and_a_metric_leave_two_functions_their_formulas(start, calls):
+    others = hook("observe(decision)", "SEEN.append(1)") + hook("measure(cluster)", "return {'seen': SEEN.pop()}")
+    harness = start(BY_SIGN + hook("filter(node)", "return node.cpus < 6") + others)
+    for _ in range(60):
+        assert (add_task(harness), harness.seen().measure()) == ("n1", {"seen": 1})
+    assert [calls[f"swarmlab_{name}"] for name in ("score", "filter", "score trace", "filter trace")] == [0, 0, 1, 1]
+
+
+@pytest.mark.parametrize("change", ["global SIGN; SIGN = -1", "TABLE['signs'][0] = -1", "TABLE['signs'].append(-1)"])
+def test_a_value_that_an_observer_changes_counts_at_once(start, change):
+    harness = start(BY_SIGN + hook("observe(decision)", change))
+    assert [add_task(harness), add_task(harness)] == ["n2", "n0"]
+
+
+def test_a_value_that_changes_within_a_call_counts_at_once(start):
+    best = "int(view.score_parts(Group(id=str(SIGN)))[0].values.argmax())"
+    body = f"global SIGN; first = {best}; SIGN = -1; return dict(first=first, second={best})"
+    assert start(BY_SIGN + hook("measure(view)", body)).seen().measure() == {"first": 2, "second": 0}
+
+
+def test_a_live_cluster_notices_what_a_signal_handler_has_changed(start):
+    handler = "import os, signal\nsignal.signal(signal.SIGUSR1, lambda *_: TABLE['signs'].append(-1))\n"
+    harness = start(BY_SIGN + handler + hook("measure(view)", "return {'pid': os.getpid()}"))
+    harness.host.real_time = True
+    pid = int(harness.seen().measure()["pid"])
+    assert add_task(harness) == "n2"
+    os.kill(pid, signal.SIGUSR1)
+    assert add_task(harness) == "n0"
+
+
+def test_a_label_an_option_and_a_reload_count_at_once(start, calls, tmp_path):
+    option = hook("add_options()", "return [Option('sign', 1)]")
+    harness = start(option + hook("score(node, options)", "return options['sign'] * int(node.labels['rent'])"))
+    assert add_task(harness) == "n2"
+    harness.change(api.Node, "n1", spec=api.NodeSpec(annotations=api.Annotations(labels={"rent": "9"})))
+    assert add_task(harness) == "n1"
+    harness.host.hooks.options["mine.sign"] = -1
+    assert add_task(harness) == "n0"
+    (tmp_path / "mine.py").write_text(HEAD + option + BY_SIGN)
+    harness.host.replace_plugins(*reload_plugins(harness.host))
+    assert (add_task(harness), calls["swarmlab_score"]) == ("n2", 0)
+
+
+@pytest.fixture
+def own_catalog():
+    with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()))) as process:
+        yield load_installed(process)
+
+
+def test_a_thread_ends_the_formulas_of_its_process(start, calls, own_catalog):
+    thread = "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()"
+    harness = start(BY_SIGN + hook("observe(decision)", thread), catalog=own_catalog)
+    assert [(add_task(harness), calls["swarmlab_score"]) for _ in range(3)] == [("n2", 0), ("n2", 1), ("n2", 2)]
+
+
+def to_data(*steps, end=None, facts=(), runs=0, **fields):
+    root = Block((Input("cpus"), *steps), end or Result((0,)))
+    return msgspec.msgpack.encode(Formula(facts=facts, runs=runs, variants=(Variant(root, **fields),)))
+
+
+def test_a_malformed_formula_is_one_fault_and_then_the_function_is_called(start, own_catalog):
+    data = to_data(Operation("eval", (0,)))
+    broken = f"import swarmlab.plugin.hosting.formulas.tracing as t\nt._encode = lambda *_: {data}\n"
+    harness = start(BY_SIGN + broken, catalog=own_catalog, strict=False)
+    assert [add_task(harness) for _ in range(3)] == ["n0", "n2", "n2"]
+    [fault] = [str(record) for record in harness.records if "formula" in str(record)]
+    assert "its formula has the operation 'eval'" in fault
+
+
+LEAF = Block((), Result((0,)))
+MALFORMED = {
+    "the type int": 7,
+    "cannot be decoded": b"\xc1",
+    "Invalid enum value": to_data(Input("__class__")),
+    "a length of 2,097,153": bytes(2**21 + 1),
+    "'add' with 3 operands": to_data(Operation("add", (0, 0, 0))),
+    "the index 1": to_data(Operation("neg", (1,))),
+    "the index -1": to_data(end=Result((-1,))),
+    "the index 0": to_data(Constant(0)),
+    "the index 2": to_data(end=Fork("lt", (0, 2), LEAF, LEAF)),
+    "the index 3": to_data(end=Fork("lt", (0, 0), Block((Input("cpus"),) * 3, Doubt()), Block((), Result((3,))))),
+    "the comparison 'add'": to_data(end=Fork("add", (0, 0), LEAF, LEAF)),
+    "a result of 0": to_data(end=Result((), is_tuple=True)),
+    "a result of 2": to_data(end=Result((0, 0))),
+    "a mask of 2": to_data(nodes=b"11"),
+    "a column of 8": to_data(constants=(bytes(8),)),
+    "labels of 101": to_data(facts=(Fact("image"),) * 101),
+    "a cost of 4,001": to_data(end=Failure((("node", "n"),) * 3999)),
+    "a cost of 4,002": to_data(end=Result((0,) * 401, is_tuple=True)),
+    "a cost of 4,022": to_data(*[Operation("pow", (0, 0))] * 201),
+    "recursion|overflow": b"\x81\xa1x" + b"\x91" * 10**6,
+}
+
+
+@pytest.mark.parametrize("words", MALFORMED)
+def test_a_malformed_formula_is_refused(words):
+    with pytest.raises(InvalidResult, match=words):
+        decode_formula(MALFORMED[words], 3)
+
+
+def test_a_large_cluster_allows_a_lower_cost():
+    data = to_data(*[Input("cpus")] * 198)
+    assert decode_formula(data, 100_000).variants
+    with pytest.raises(InvalidResult, match="a cost of 200, wanted: at most 199"):
+        decode_formula(data, 100_001)
+
+
+class FixedTracer:
+    """Gives the same formula each time."""
+
+    def __init__(self, data):
+        self.data, self.traces, self.versions, self.is_changing = data, 0, 0, False
+        self._formulas, self._view = FormulaCache(self, is_filter=False), SchedulerHarness(NODES, []).seen()
+
+    def read_version(self):
+        self.versions += 1
+        return self.versions * self.is_changing
+
+    def trace(self, *_):
+        self.traces += 1
+        return self.data
+
+    def count_served(self, names):
+        groups = (Group(id="g", service_name=str(name)) for name in names)
+        return sum(self._formulas.evaluate(group, self._view, object()) is not None for group in groups)
+
+
+def test_formulas_that_never_serve_twice_or_never_at_all_are_seldom_tried():
+    by_name, changing, useless = map(FixedTracer, (to_data(facts=(Fact("service"),)), to_data(), to_data(end=Doubt())))
+    changing.is_changing = True
+    assert (by_name.count_served(range(1000)), changing.count_served(range(1000))) == (69, 69)
+    assert (useless.count_served(range(1000)), useless.traces, useless.versions) == (0, 1, 67)
+
+
+def test_an_expensive_trace_is_used_but_not_repeated_until_it_has_paid_off():
+    tracer = FixedTracer(to_data(facts=(Fact("service"),), runs=500))
+    assert [tracer.count_served(names) for names in ("aaa", "b", "a" * 50, "b")] == [3, 0, 50, 1]
+
+
+@pytest.mark.parametrize(("limit", "value"), [("MOST_FORMULAS", 2), ("MOST_KEPT_BYTES", 200)])
+def test_the_cache_is_bounded(limit, value, monkeypatch):
+    monkeypatch.setattr(cache, limit, value)
+    tracer = FixedTracer(to_data(facts=(Fact("service"), Fact("label", "k" * 30))))
+    assert (tracer.count_served("ababca"), tracer.traces) == (6, 4)

@@ -1,0 +1,44 @@
+"""A single task gets the node and the record that a step would give it."""
+
+import random
+
+import pytest
+
+from swarmlab.plugin import rank_nodes
+from swarmlab.plugin.hosting import shortcuts, stepwise
+from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
+from swarmlab.scheduling.scheduler import decision_history
+from swarmlab.testing import SchedulerHarness, a_service, tasks_of
+from tests.plugin.hook_builders import a_host
+from tests.plugin.hosting.test_look_ahead import RULES, draw_needs, draw_node
+
+SCORES = [
+    lambda node: node.free_cpus,
+    lambda node: -node.cpus,
+    lambda node: 0 * node.cpus,
+    lambda node: node.id == "n3",
+]
+
+
+def play(strategy, seed):
+    rng = random.Random(seed)
+    rules = [*RULES, {"labels": {"swarmlab.affinity.with": "service==s1"}}]
+    services = [a_service(f"s{at}", 2, **draw_needs(rng), **rng.choice(rules)) for at in range(12)]
+    host = a_host(strategy, score=rng.choice(SCORES))
+    harness = SchedulerHarness([draw_node(rng, at) for at in range(7)], services, host=host)
+    for tasks in zip(*(tasks_of(service, 2) for service in services), strict=True):
+        harness.create(*tasks)
+    placed = [(task.id, task.node_id) for task in harness.view.tasks()]
+    return placed, harness.scheduler._decision_history.recent(99), host.list_notes()
+
+
+@pytest.mark.search(8, quick=1)
+def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
+    catalog = load_installed()
+    classes = [load_strategy_class(name, catalog)[0] for name in catalog.strategies]
+    names = [cls.name for cls in classes if shortcuts.follows_order(cls) and shortcuts.places_singly(cls)]
+    assert {"spread", "binpack", "rebalance", "least-allocated"} <= set(names)
+    fast = {name: play(name, seed) for name in names}
+    monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
+    monkeypatch.setattr(decision_history, "_rank_few", lambda keys, _: rank_nodes(keys))
+    assert [name for name in names if fast[name] != play(name, seed)] == []
