@@ -51,7 +51,7 @@ class BinPack(Strategy):
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         return place_in_turn(groups, view, lambda group, view: fill_nodes(group, view, sort_keys(group, view)))
 
-    # The other methods only describe the order, as for `swarmlab explain`. A copy may leave them out.
+    # The other methods must describe the order of `place`, as for `swarmlab explain`. A copy may leave them out.
 
     def order(self, group: Group, view: ClusterView) -> SortKeys:
         return sort_keys(group, view)

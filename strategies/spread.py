@@ -43,7 +43,7 @@ class Spread(Strategy):
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         return place_in_turn(groups, view, lambda group, view: level_nodes(group, view, sort_keys(group, view)))
 
-    # The other methods only describe the order, as for `swarmlab explain`. A copy may leave them out.
+    # The other methods must describe the order of `place`, as for `swarmlab explain`. A copy may leave them out.
 
     def order(self, group: Group, view: ClusterView) -> SortKeys:
         return sort_keys(group, view)

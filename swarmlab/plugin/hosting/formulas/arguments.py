@@ -2,7 +2,7 @@
 
 from typing import Any, NoReturn
 
-from swarmlab.plugin.hosting.formulas.formula import Fact, Input, InputName
+from swarmlab.plugin.hosting.formulas.formula import MOST_FACTS, Fact, Input, InputName
 from swarmlab.plugin.hosting.formulas.symbols import EXACT, Opaque, Symbol, TraceRun
 from swarmlab.plugin.hosting.plain.node_probe import LASTING_MEMBERS
 from swarmlab.plugin.names import ServiceName
@@ -111,7 +111,7 @@ class _WithheldValue(Opaque):
         super()._refuse(why)
 
     def _read(self, fact: Fact) -> Any:
-        if type(fact.argument) is not str:
+        if type(fact.argument) is not str or len(self._facts) > MOST_FACTS // 2:
             self._refuse()
         self._facts.add(fact)
         return self._value

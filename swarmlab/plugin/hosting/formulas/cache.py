@@ -1,6 +1,5 @@
 """Keeps the formulas of one function in the manager, for as long as they hold and save time."""
 
-import math
 from collections.abc import Hashable, Mapping
 from typing import Any, Protocol
 
@@ -23,14 +22,16 @@ from swarmlab.plugin.views import ClusterView
 MOST_FORMULAS, MOST_KEPT_BYTES = 1000, 4 * MOST_BYTES
 #: The *credit* is the time that formulas may still waste, in ordinary calls. Each ordinary call adds a little.
 MOST_CREDIT, CALL_CREDIT = 50, 0.02
-#: The time of a round trip, and that of one run of a trace, in calls for a single node.
-ROUND_TRIP_COST, RUN_COST = 200, 40
+#: What each trace costs of it, and one that was given up for its time.
+TRACE_COST, LATE_COST = 2, 30
+#: The time of a round trip, of one run of a trace, and of one value of a version, in calls for a single node.
+ROUND_TRIP_TIME, RUN_TIME, VALUE_TIME = 200, 40, 0.25
 
 
 class Tracer(Protocol):
     """A `FormulaTracer`, usually in another process."""
 
-    def read_version(self) -> int: ...
+    def read_version(self) -> tuple[object, int]: ...
 
     def trace(self, group: Group, view: ClusterView, options: Mapping[str, Any], is_filter: bool, /) -> bytes: ...
 
@@ -42,12 +43,15 @@ class FormulaCache:
         self._tracer, self._is_filter = tracer, is_filter
         self._inputs = InputReader()
         self._credit: float = MOST_CREDIT
-        self._has_served = False
+        #: Whether the last evaluation has saved time, apart from its trace.
+        self._has_gained = False
+        #: Whether a trace has failed, or has ended the process.
+        self._is_faulty = False
         self._formulas: dict[Hashable, Formula] = {}
         self._bytes = 0
         self._facts: tuple[Fact, ...] = ()
         #: What all of the formulas were traced with.
-        self._version = 0
+        self._version: object = None
         self._options: Mapping[str, Any] = {}
         #: The `activity` at which that version was read.
         self._activity = object()
@@ -60,18 +64,20 @@ class FormulaCache:
         Raises:
             InvalidResult: The formula is malformed. From then on, the function has to be called.
         """
-        if not len(view.nodes) or not (self._credit > 0 or self._may_hit(group, view)):
+        if self._is_faulty or not len(view.nodes):
+            return None
+        # A known formula needs no credit, so that an expensive trace can pay off.
+        if self._credit <= 0 and not (self._has_gained and self._to_key(group, view) in self._formulas):
             self._credit += CALL_CREDIT
             return None
-        self._has_served = False
-        self._drop_outdated(view.options, activity)
+        cost = self._drop_outdated(view, activity)
         formula = self._formulas.get(self._to_key(group, view))
-        if formula is None and self._credit <= 0:
-            return None
-        formula = formula or self._trace(group, view)
-        result = evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
-        self._has_served = result is not None
-        self._credit = min(self._credit + 1, MOST_CREDIT) if self._has_served else self._credit - 1
+        if formula is None and self._credit > 0:
+            formula = self._trace(group, view)
+        result = formula and evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
+        gain = (1 if result else -1) - cost
+        self._credit = min(self._credit + gain, MOST_CREDIT)
+        self._has_gained = gain > 0
         return result
 
     def describe(self, group: Group, view: StepwiseView) -> str:
@@ -82,22 +88,26 @@ class FormulaCache:
         doubt = find_first_doubt(formula.variants)
         return f"has a formula, except where {doubt}" if doubt else "has a formula, so distinct tasks need no calls"
 
-    def _may_hit(self, group: Group, view: StepwiseView) -> bool:
-        """Return whether a formula will probably serve. That needs no credit, so an expensive trace can pay off."""
-        return self._has_served and self._to_key(group, view) in self._formulas
-
-    def _drop_outdated(self, options: Mapping[str, Any], activity: object) -> None:
-        version = self._version if activity == self._activity else self._tracer.read_version()
+    def _drop_outdated(self, view: StepwiseView, activity: object) -> float:
+        """Drop the formulas if an option or a value has changed. Return the cost of this check."""
+        version, values = (self._version, 0) if activity == self._activity else self._tracer.read_version()
         self._activity = activity
-        if version != self._version or options != self._options:
-            self._version, self._options = version, dict(options)
+        if version != self._version or view.options != self._options:
+            self._version, self._options = version, dict(view.options)
             self._clear()
+        return _to_calls(VALUE_TIME * values, view)
 
     def _trace(self, group: Group, view: StepwiseView) -> Formula:
-        credit, self._credit = self._credit, -math.inf  # After a fault, it stays so.
-        data = self._tracer.trace(group, view, view.options, self._is_filter)
-        formula = decode_formula(data, len(view.nodes))
-        self._credit = credit - 2 - RUN_COST * formula.runs / (ROUND_TRIP_COST + len(view.nodes))
+        try:
+            data = self._tracer.trace(group, view, view.options, self._is_filter)
+            formula = decode_formula(data, len(view.nodes))
+        except BaseException:
+            self._is_faulty = True
+            raise
+        self._credit -= TRACE_COST + _to_calls(RUN_TIME * formula.runs, view)
+        if formula.is_late:
+            self._credit -= LATE_COST
+            return formula
         facts = tuple(sorted({*self._facts, *formula.facts}))
         if facts != self._facts or len(self._formulas) >= MOST_FORMULAS or self._bytes > MOST_KEPT_BYTES:
             self._facts = facts if len(facts) <= MOST_FACTS else formula.facts
@@ -107,7 +117,11 @@ class FormulaCache:
         return formula
 
     def _clear(self) -> None:
-        self._formulas, self._bytes = {}, 0
+        self._formulas, self._bytes, self._inputs = {}, 0, InputReader()
 
     def _to_key(self, group: Group, view: StepwiseView) -> Hashable:
         return len(view.nodes), *[read_fact(fact, group, view) for fact in self._facts]
+
+
+def _to_calls(time: float, view: StepwiseView) -> float:
+    return time / (ROUND_TRIP_TIME + len(view.nodes))

@@ -45,7 +45,7 @@ def _find_leaves(formula: Formula, group: Group, view: StepwiseView, inputs: Inp
     usable = view.nodes.ready | view.nodes.asleep
     leaves = []
     for variant in formula.variants:
-        nodes = usable if variant.nodes is None else usable & (np.frombuffer(variant.nodes, np.uint8) > 0)
+        nodes = usable if variant.nodes is None else usable & np.frombuffer(variant.nodes, np.bool_)
         count = np.count_nonzero(nodes)
         values: list[Any] = []
         waiting = [(variant.root, nodes, count, values)] if count else []

@@ -9,9 +9,10 @@ operand is the number of an earlier one. `node.free_cpus / node.cpus` becomes:
 """
 
 from collections.abc import Iterable, Iterator
-from typing import Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
+import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
@@ -126,7 +127,9 @@ class Formula(api.Value, frozen=True, kw_only=True):
     #: As in `Refusals`.
     reason: str = ""
     #: How often the trace has run the function.
-    runs: int = 0
+    runs: Annotated[int, msgspec.Meta(ge=0)] = 0
+    #: The trace was given up for its time, so another one may succeed.
+    is_late: bool = False
 
 
 def list_ends(variants: Iterable[Variant]) -> Iterator[Fork | Result | Failure | Doubt]:
@@ -164,6 +167,11 @@ def decode_formula(data: object, nodes: int) -> Formula:
     _check_limit("a number of names and labels", len(formula.facts), MOST_FACTS)
     cost = sum(_check_variant(variant, nodes) for variant in formula.variants)
     _check_limit("a cost", cost, min(MOST_COST, MOST_NODE_COST // nodes))
+    covering = np.zeros(nodes, np.int64)
+    for variant in formula.variants:
+        covering += 1 if variant.nodes is None else np.frombuffer(variant.nodes, np.uint8)
+    if formula.variants and len(wrong := covering[covering != 1]):
+        raise _to_error(f"{wrong[0]} variants for a node", "one")
     return formula
 
 

@@ -37,8 +37,16 @@ def _map_over_nodes(function: Callable[..., float], *operands: Any) -> Any:
     return np.array(results, np.float64).reshape(columns[0].shape)
 
 
+def _map_over_distinct(function: Callable[..., float], first: Any, *others: Any) -> Any:
+    """Return `_map_over_nodes`. With a single column, equal nodes share a call."""
+    if not np.ndim(first) or any(map(np.ndim, others)):
+        return _map_over_nodes(function, first, *others)
+    distinct, places = np.unique(first, return_inverse=True)
+    return _map_over_nodes(function, distinct, *others)[places]
+
+
 def _for_each_node(function: Callable[..., float]) -> Operator:
-    return Operator(partial(_map_over_nodes, function), range(1, 17), cost=20)
+    return Operator(partial(_map_over_distinct, function), range(1, 1000), cost=20)
 
 
 _ONE, _TWO = range(1, 2), range(2, 3)

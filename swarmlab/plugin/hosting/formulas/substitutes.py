@@ -28,6 +28,9 @@ class _Substitute:
     def __eq__(self, other: object) -> bool:
         return bool(other == self._original)
 
+    def __repr__(self) -> str:
+        return repr(self._original)
+
     def __hash__(self) -> int:
         return hash(self._original)
 

@@ -103,7 +103,7 @@ class Opaque:
         self._refuse(f"reads {member} of {self._title}")
 
     @property  # type: ignore[misc]
-    def __class__(self) -> NoReturn:  # `isinstance` reads it.
+    def __class__(self) -> Any:  # `isinstance` reads it.
         self._refuse()
 
 

@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from traceback import walk_stack, walk_tb
+from traceback import walk_stack
 from types import CodeType, FrameType, FunctionType
 from typing import Any
 
@@ -80,13 +80,13 @@ class FormulaTracer:
             return "a plugin has started a thread, which might change what it reads", ()
         return doubt, values
 
-    def read_version(self) -> int:
-        """Return a number that changes with anything that the function reads besides its arguments."""
+    def read_version(self) -> tuple[int, int]:
+        """Return a number that changes with the values that the function reads from outside, and their count."""
         _, values = self._prove()
         if len(values) != len(self._values) or not all(map(operator.is_, values, self._values)):
             self._version += 1
             self._values = values
-        return self._version
+        return self._version, len(values)
 
     def trace(self, group: Group, view: ClusterView, options: Mapping[str, Any], is_filter: bool) -> bytes:
         """Return the encoded `Formula`."""
@@ -101,7 +101,7 @@ class FormulaTracer:
             variants = trace.find_variants(NodeCases(self._calls.reader, group, places, np.zeros_like(places)))
             formula = Formula(variants=variants, reason=self._calls.read_reason())
         except _NoFormula as error:
-            formula = Formula(doubt=str(error))
+            formula = Formula(doubt=str(error), is_late=trace.is_late)
         return _encode(replace(formula, facts=tuple(sorted(trace.facts)), runs=trace.runs), len(places))
 
 
@@ -126,8 +126,8 @@ class _Trace:
         self._codes = {code for function in functions for code in _list_codes(function.__code__)}
         self.facts: set[Fact] = set()
         self.runs = 0
-        #: The seconds of all runs, and of the longest one. That may have read all nodes from the manager.
-        self._seconds = self._longest = 0.0
+        self.is_late = False
+        self._deadline = time.monotonic() + LONGEST_TRACE
 
     def find_variants(self, cases: NodeCases) -> tuple[Variant, ...]:
         """Return the variants for the nodes. Raises `_NoFormula`."""
@@ -165,30 +165,27 @@ class _Trace:
 
     def _run(self, run: TraceRun, probe: object) -> _End:
         """Run the function once, and return how it ends."""
-        if self._seconds - self._longest > LONGEST_TRACE:
-            raise _NoFormula(f"its analysis takes longer than {LONGEST_TRACE} s")
         self.runs += 1
         task = TracedTask(run, self._arguments["task"], self.facts)
         traced = {"task": task, "node": TracedNode(run, probe, self.facts), "cluster": Opaque(run, "the cluster")}
 
         def on_error(error: BaseException, place: str) -> None:
             if isinstance(error, Exception) and not isinstance(error, _OWN_ERRORS):
-                run.doubt = run.doubt or Doubt(f"{place} raises {type(error).__name__} without real values")
+                run.doubt = run.doubt or Doubt(f"{place} cannot be traced ({type(error).__name__})")
                 self.facts |= task.withheld
 
         names: set[tuple[NameKind, str]] = set()
-        token, began = USED_NAMES.set(names), time.monotonic()
+        token = USED_NAMES.set(names)
         end: Result | Failure = Failure()
         try:
             with self._watching(on_error):
                 end = self._to_result(run, self._calls.call({**self._arguments, **traced}))
         except (RunEnded, Exception) as error:
-            on_error(error, self._locate(reversed([*walk_tb(error.__traceback__)])))
+            on_error(error, "it")
         finally:
             USED_NAMES.reset(token)
-        seconds = time.monotonic() - began
-        self._seconds += seconds
-        self._longest = max(self._longest, seconds)
+        if self.is_late:
+            raise _NoFormula(f"its trace takes longer than {LONGEST_TRACE} s")
         if task.withheld & self.facts:
             raise _NewAttempt
         return run.doubt or replace(end, names=tuple(sorted(names)))
@@ -208,16 +205,18 @@ class _Trace:
 
     @contextmanager
     def _watching(self, on_error: Callable[[BaseException, str], None]) -> Iterator[None]:
-        """Report the errors that the function catches itself."""
+        """Report each error, even if the function catches it. End the function at the deadline."""
 
         def watch(frame: FrameType, event: str, details: Any) -> Any:
+            if frame.f_code not in self._codes:
+                return None
+            if time.monotonic() >= self._deadline:
+                self.is_late = True
+                raise RunEnded
             if event == "exception":
                 on_error(details[1], self._locate([(frame, frame.f_lineno)]))
-            return watch if frame.f_code in self._codes else None
+            return watch
 
-        if not any(code.co_exceptiontable for code in self._codes):
-            yield
-            return
         before = sys.gettrace()
         sys.settrace(watch)
         try:

@@ -13,6 +13,8 @@ from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange, ViewRoo
 
 #: Most kinds whose counts are kept as columns.
 MOST_COLUMNS = 16
+#: Most changed tasks that are kept between two reads.
+MOST_TOUCHED = 10_000
 
 
 class TaskCounts:
@@ -35,8 +37,10 @@ class TaskCounts:
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
         """As `NodeTaskLists.apply_commit`."""
         if self._touched is not None and before == self._version:
-            self._touched.update(each.id for each in changed if type(each) is api.Task)
+            self._touched.update(each.id for each in changed if type(each) is api.Task and not each.service_id)
             self._version = version
+            if len(self._touched) > MOST_TOUCHED:  # Nothing may read them again.
+                self._touched = None
 
     def count_added(self, root: ViewRoot, last: TaskChange | None) -> Ints:
         """Return the active tasks that the branch with this last change has added to each node."""
@@ -64,7 +68,7 @@ class TaskCounts:
             if name in self._stored:
                 self._add_to_kind(*self._stored.pop(name), -1)
             task = snapshot.task(name)
-            if task and not task.service_id and _is_counted(task) and task.node_id in self._places:
+            if task and _is_counted(task) and task.node_id in self._places:
                 self._stored[name] = task.service_annotations.name, self._places[task.node_id]
                 self._add_to_kind(*self._stored[name], 1)
 
@@ -90,6 +94,10 @@ class TaskCounts:
         counts[at] += count
         if kind in self._columns:
             self._columns[kind][at] = counts[at]
+        if not counts[at]:
+            del counts[at]
+        if not counts:
+            del self._kinds[kind]
 
 
 def _is_counted(task: api.Task) -> bool:

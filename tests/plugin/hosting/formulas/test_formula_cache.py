@@ -32,6 +32,7 @@ from swarmlab.testing import SchedulerHarness, a_node, a_task
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
 HEAD = "from swarmlab.plugin import *\nSIGN, TABLE, SEEN = 1, {'signs': [1]}, []\n"
+HEAD += "from swarmlab.plugin.hosting.formulas import tracing\ntracing.LONGEST_TRACE = 600\n"
 
 
 def hook(name, body):
@@ -122,6 +123,15 @@ def test_a_thread_ends_the_formulas_of_its_process(start, calls, own_catalog):
     assert [(add_task(harness), calls["swarmlab_score"]) for _ in range(3)] == [("n2", 0), ("n2", 1), ("n2", 2)]
 
 
+def test_a_new_process_has_new_values(start, own_catalog):
+    others = hook("measure(view)", "TABLE['signs'].append(-1)") + hook("gang(group)", "return ''")
+    harness = start(BY_SIGN + others, catalog=own_catalog)
+    harness.seen().measure()
+    assert add_task(harness) == "n0"
+    own_catalog.loader.close()
+    assert add_task(harness) == "n2"
+
+
 def to_data(*steps, end=None, facts=(), runs=0, **fields):
     root = Block((Input("cpus"), *steps), end or Result((0,)))
     return msgspec.msgpack.encode(Formula(facts=facts, runs=runs, variants=(Variant(root, **fields),)))
@@ -129,7 +139,7 @@ def to_data(*steps, end=None, facts=(), runs=0, **fields):
 
 def test_a_malformed_formula_is_one_fault_and_then_the_function_is_called(start, own_catalog):
     data = to_data(Operation("eval", (0,)))
-    broken = f"import swarmlab.plugin.hosting.formulas.tracing as t\nt._encode = lambda *_: {data}\n"
+    broken = f"tracing._encode = lambda *_: {data}\n"
     harness = start(BY_SIGN + broken, catalog=own_catalog, strict=False)
     assert [add_task(harness) for _ in range(3)] == ["n0", "n2", "n2"]
     [fault] = [str(record) for record in harness.records if "formula" in str(record)]
@@ -152,6 +162,8 @@ MALFORMED = {
     "a result of 0": to_data(end=Result((), is_tuple=True)),
     "a result of 2": to_data(end=Result((0, 0))),
     "a mask of 2": to_data(nodes=b"11"),
+    "0 variants for a node": to_data(nodes=bytes([1, 0, 1])),
+    ">= 0": to_data(runs=-1),
     "a column of 8": to_data(constants=(bytes(8),)),
     "labels of 101": to_data(facts=(Fact("image"),) * 101),
     "a cost of 4,001": to_data(end=Failure((("node", "n"),) * 3999)),
@@ -177,13 +189,14 @@ def test_a_large_cluster_allows_a_lower_cost():
 class FixedTracer:
     """Gives the same formula each time."""
 
-    def __init__(self, data):
+    def __init__(self, data, values=0):
+        self.values = values
         self.data, self.traces, self.versions, self.is_changing = data, 0, 0, False
         self._formulas, self._view = FormulaCache(self, is_filter=False), SchedulerHarness(NODES, []).seen()
 
     def read_version(self):
         self.versions += 1
-        return self.versions * self.is_changing
+        return self.versions * self.is_changing, self.values
 
     def trace(self, *_):
         self.traces += 1
@@ -197,8 +210,14 @@ class FixedTracer:
 def test_formulas_that_never_serve_twice_or_never_at_all_are_seldom_tried():
     by_name, changing, useless = map(FixedTracer, (to_data(facts=(Fact("service"),)), to_data(), to_data(end=Doubt())))
     changing.is_changing = True
-    assert (by_name.count_served(range(1000)), changing.count_served(range(1000))) == (69, 69)
+    assert (by_name.count_served(range(1000)), changing.count_served(range(1000))) == (69, 59)
     assert (useless.count_served(range(1000)), useless.traces, useless.versions) == (0, 1, 67)
+
+
+def test_late_traces_and_the_checks_of_large_tables_use_up_the_credit():
+    late, large = FixedTracer(msgspec.msgpack.encode(Formula(is_late=True))), FixedTracer(to_data(), values=30_000)
+    assert (late.count_served(range(500)), late.traces) == (0, 2)
+    assert (large.count_served(range(500)), large.versions) == (2, 2)
 
 
 def test_an_expensive_trace_is_used_but_not_repeated_until_it_has_paid_off():

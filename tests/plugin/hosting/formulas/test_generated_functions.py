@@ -136,3 +136,8 @@ def test_formulas_change_no_result(seed, catalog, tmp_path, monkeypatch):
     monkeypatch.setattr(PluginProcess, "evaluate", lambda *_: None)
     monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
     assert fast == play(seed, catalog, path), path.read_text().removeprefix(MODULE)
+
+
+def test_formulas_serve_most_generated_functions(catalog, tmp_path, calls):
+    results = sum(len(play(seed, catalog, tmp_path / "mine.py")[0]) for seed in range(10))
+    assert calls["score"] + calls["swarmlab_score"] + calls["swarmlab_filter"] < results / 2

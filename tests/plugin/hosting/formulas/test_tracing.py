@@ -68,6 +68,9 @@ class Trial:
         *("len(node.name) + len(node.labels)", "node.age if node.cpus == 5 else 1", "attempt(lambda: 1 / node.cpus)"),
         *("isinstance(1.5, float) + (CASTS['rent'] == float) + (CASTS['rent'] in {float})", "bool(node.tasks)"),
         *("attempt(lambda: bool(re.match('b', task.service)))", "node.count(task.service) + len(task.service)"),
+        *("task.service in map(str, range(120))", "len(str(int))", "sum(node.cpus / at for at in range(1, 70))"),
+        *("math.hypot(node.cpus, node.free_cpus)", "math.pow(2, node.cpus)", "math.exp(task.cpus)"),
+        *("max([each for each in (at * node.cpus for at in (1, 2))])", "any(node.cpus > at for at in (4, 7))"),
         *("task.labels.get(task.service, 2)", "task.service != 3", "{'batch': 2}[task.service]"),
     ],
 )
@@ -113,7 +116,7 @@ def test_errors_and_inexact_integers_are_left_to_a_call(expression):
         ("sum(each.cpus for each in node.tasks)", "needs the real value of node.tasks"),
         ("isinstance(node.cpus, float)", "needs the real value of an amount or a count"),
         ("task.service.replicas", "reads a member of task.service"),
-        ("len(node.tasks) & 1", "line 10 of mine.py raises TypeError"),
+        ("len(node.tasks) & 1", "line 10 of mine.py cannot be traced (TypeError)"),
         ("len(node.tasks) is 1", "compares with `is`"),
         ("print(node)", "uses print"),
         ("node.free(1)", "names a resource by"),
@@ -132,10 +135,15 @@ def test_the_description_names_the_obstacle(expression, words):
     assert words in trial.formulas.describe(GROUP, trial.view)
 
 
-def test_a_slow_trace_is_given_up(monkeypatch):
+def test_a_slow_trace_is_interrupted_and_tried_again(monkeypatch):
+    monkeypatch.setattr(tracing, "LONGEST_TRACE", 0.01)
+    endless = Trial("any(at < 0 for at in range(10**12)) if node.cpus < 0 else 1")
+    assert endless.formulas.describe(GROUP, endless.view) == "has no formula: its trace takes longer than 0.01 s"
+    trial = Trial("node.cpus")
     monkeypatch.setattr(tracing, "LONGEST_TRACE", 0)
-    assert Trial("node.cpus > 1").evaluate() is not None, "the longest run does not count"
-    assert Trial("1 < node.cpus < 5").evaluate() is None
+    assert trial.evaluate() is None
+    monkeypatch.setattr(tracing, "LONGEST_TRACE", 600)
+    assert trial.evaluate() is not None
 
 
 @pytest.mark.parametrize(("least", "noted"), [(99, set()), (7, {"rack", "tier", "gpu", "db", "cron", "tpu"})])
