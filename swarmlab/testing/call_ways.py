@@ -5,18 +5,16 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, Host
-from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.hosting.shortcuts import find_changing
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
-from swarmlab.testing.shortcut_checks import list_traceable
+from swarmlab.testing.formula_checks import describe_formulas
 
 
-def describe_calls(host: Host, group: Group, view: ClusterView, *, has_threads: bool = False) -> Iterator[str]:
-    """Yield sentences for each function, from a trial with this group. `has_threads`: its code has started some."""
+def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]:
+    """Yield sentences for each function, from a trial with this group."""
     hooks, own = host.hooks, None if is_shipped(type(host.strategy)) else find_own_score(host.strategy)
     by_hook: dict[str, Sequence[HookFunction]] = {
         "score": [own] if own else [],
@@ -35,11 +33,8 @@ def describe_calls(host: Host, group: Group, view: ClusterView, *, has_threads: 
         if not slow:
             way = f"is pure, so a few calls serve all equal tasks{' and equal nodes' if function.is_plain else ''}"
         elif ladder.is_pure:
-            way = f"is pure, but called again for each task: {ladder.doubt or f'so is {slow}'}"
+            way = f"is pure, but called again for each task: {ladder.doubt or f'{slow} needs such calls'}"
         else:
             way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
         yield f"{hook} of {function.plugin} {way}"
-    assert isinstance(view, StepwiseView)
-    for hook, function in list_traceable(host):
-        formulas = FormulaCache(FormulaTracer(function, lambda: has_threads), is_filter=hook == "swarmlab_filter")
-        yield f"{hook} of {function.plugin} {formulas.describe(group, view)}"
+    yield from describe_formulas(host, group, view)

@@ -9,7 +9,6 @@ met it goes on with the other clusters.
 
 import inspect
 import random
-import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -183,10 +182,9 @@ class _Suite:
             # State that a file keeps in one check must not hide its decisions from the next.
             return StrategyUnderTest.load(strategy, plugins, dict(parameters), self._catalog)
 
-        threads = set(threading.enumerate())
         first = load()
         first.fresh()
-        self.calls = _describe_calls(load(), tried, has_threads=not threads.issuperset(threading.enumerate()))
+        self.calls = _describe_calls(load(), tried)
         repeatable = tried
         for name in self._results:
             if (check := CHECKS[name][1]) is not None:
@@ -288,13 +286,13 @@ class _Suite:
         self._results[name] = replace(self._results[name], **fields)
 
 
-def _describe_calls(subject: StrategyUnderTest, tried: Sequence[AnyCase], *, has_threads: bool) -> tuple[str, ...]:
+def _describe_calls(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> tuple[str, ...]:
     """Return `describe_calls` for the last cluster on which a task has room. The checks report faults."""
     for case in reversed(tried):
         with suppress(api.PluginError):
             groups, view = subject.find_groups(case)
             if group := next((each for each in groups if view.node_capacity(each).any()), None):
-                return tuple(describe_calls(subject.host(), group, view, has_threads=has_threads))
+                return tuple(describe_calls(subject.host(), group, view))
     return ()
 
 

@@ -2,21 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from functools import partial
-from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab.plugin import ClusterView, Group, Host, Moves, Placement, Plan, Refusals, Strategy
+from swarmlab.plugin import ClusterView, Group, Host, Moves, Placement, Plan, Strategy
 from swarmlab.plugin.hosting import shortcuts
-from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
-from swarmlab.plugin.hosting.hook_calls import find_own_score
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
-from swarmlab.plugin.hosting.plugin_options import PluginOptions
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.strategy import is_node_local
+from swarmlab.testing.formula_checks import find_wrong_formulas
 
 #: Nodes that get a task for a trial, for each group.
 TRIED_NODES = 3
@@ -26,40 +19,9 @@ def find_wrong_shortcuts(host: Host, groups: Sequence[Group], view: ClusterView)
     """Yield a sentence for each declaration or rule that does not hold on this cluster."""
     for group in groups:
         yield from _check_hooks(host, group, view)
-    yield from _check_formulas(host, groups, view)
+    yield from find_wrong_formulas(host, groups, view)
     # The tasks of a job are placed all or none, so never one by one.
     yield from _check_plans(host, [group for group in groups if not group.job], view)
-
-
-def list_traceable(host: Host) -> Iterator[tuple[str, HookFunction]]:
-    """Yield the authors' filters and scores of the object API that run in this process, each with its hook."""
-    own = find_own_score(host.strategy)
-    by_hook: dict[str, Sequence[HookFunction]] = {
-        "score": [own] if own else [],
-        "swarmlab_filter": host.hooks.filters,
-        "swarmlab_score": host.hooks.scorers,
-    }
-    for hook, functions in by_hook.items():
-        for each in functions:
-            if each.is_plain and hasattr(each.function, "find_calls") and not is_shipped(each.function):
-                yield hook, each
-
-
-def _check_formulas(host: Host, groups: Sequence[Group], view: ClusterView) -> Iterator[str]:
-    assert isinstance(view, StepwiseView)
-    for hook, function in list_traceable(host):
-        formulas = FormulaCache(FormulaTracer(function, lambda: False), is_filter=hook == "swarmlab_filter")
-        options = PluginOptions(view.options, function.plugin)
-        for group in groups:
-            if (found := formulas.evaluate(group, view, activity=object())) is None:
-                continue
-            arguments = {"group": group, "nodes": view.nodes, "view": view, "options": options}
-            call = partial(function.function, *map(arguments.__getitem__, function.arguments))
-            called: Any = host.call_for_group(function, hook, group, call)
-            differs = found.mask != called.mask if isinstance(found, Refusals) else found.values != called.values
-            if differs.any():
-                where = f"a task of {group.service_name} on {view.nodes.ids[differs.argmax()]}"
-                yield f"the formula for {hook} of {function.plugin} differs from a call for {where}"
 
 
 def _read_results(host: Host, group: Group, view: ClusterView, plugin: str) -> list[object]:

@@ -86,7 +86,11 @@ class FormulaCache:
         if formula.doubt:
             return f"has no formula: {formula.doubt}"
         doubt = find_first_doubt(formula.variants)
-        return f"has a formula, except where {doubt}" if doubt else "has a formula, so distinct tasks need no calls"
+        return (
+            f"has a formula, except where {doubt}"
+            if doubt
+            else "has a formula, so a few calls serve distinct tasks too"
+        )
 
     def _drop_outdated(self, view: StepwiseView, activity: object) -> float:
         """Drop the formulas if an option or a value has changed. Return the cost of this check."""

@@ -8,9 +8,19 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Floats, Refusals, Scores
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.formulas.formula import NO_VERDICT, Doubt, Failure, Fork, Formula, Input, Operation, Result
+from swarmlab.plugin.hosting.formulas.formula import (
+    NO_VERDICT,
+    Doubt,
+    Failure,
+    Fork,
+    Formula,
+    Guard,
+    Input,
+    Operation,
+    Result,
+)
 from swarmlab.plugin.hosting.formulas.inputs import InputReader
-from swarmlab.plugin.hosting.formulas.operations import COMPARISONS, OPERATORS
+from swarmlab.plugin.hosting.formulas.operations import COMPARISONS, OPERATORS, map_over_nodes
 from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused, raise_apart
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import record_name
@@ -53,9 +63,13 @@ def _find_leaves(formula: Formula, group: Group, view: StepwiseView, inputs: Inp
             block, nodes, count, values = waiting.pop()
             for step in block.steps:
                 if isinstance(step, Operation):
-                    values.append(OPERATORS[step.name].function(*map(values.__getitem__, step.operands)))
+                    values.append(_apply(step, values, nodes))
                 elif isinstance(step, Input):
                     values.append(inputs.read(step, group, view))
+                elif isinstance(step, Guard):
+                    values.append(values[step.operand])
+                    if np.count_nonzero(nodes & (abs(values[-1]) < step.limit)) < count:
+                        return []
                 else:
                     constant = variant.constants[step.index]
                     values.append(np.frombuffer(constant) if isinstance(constant, bytes) else constant)
@@ -73,6 +87,11 @@ def _find_leaves(formula: Formula, group: Group, view: StepwiseView, inputs: Inp
             if holds:
                 waiting.append((end.if_true, holding, holds, values))
     return leaves
+
+
+def _apply(step: Operation, values: Sequence[Any], nodes: Flags) -> Any:
+    operator, operands = OPERATORS[step.name], map(values.__getitem__, step.operands)
+    return map_over_nodes(operator.function, [*operands], nodes) if operator.is_scalar else operator.function(*operands)
 
 
 def _to_refusals(leaves: Sequence[_Leaf], reason: str) -> Refusals | None:

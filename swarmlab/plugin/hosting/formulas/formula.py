@@ -4,8 +4,8 @@ Each step of a block computes one float for each node. The steps from the root t
 operand is the number of an earlier one. `node.free_cpus / node.cpus` becomes:
 
     0: input free_cpus   1: input cpus   2: constant 0
-    fork 1 ne 2 -+- 3: truediv 0 1   result 3
-                 +- failure
+    fork 1 eq 2 -+- failure
+                 +- 3: truediv 0 1   result 3
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,7 +20,7 @@ from swarmlab.plugin.hosting.formulas.operations import COMPARISONS, OPERATORS
 from swarmlab.plugin.names import NameKind
 
 #: Limits of a formula. The cost is that of `Operator`. Its product with the nodes bounds the manager's time and memory.
-MOST_BYTES, MOST_FACTS, MOST_COST, MOST_NODE_COST = 1 << 21, 100, 4000, 20_000_000
+MOST_BYTES, MOST_FACTS, MOST_COST, MOST_NODE_COST = 1 << 21, 100, 20_000, 40_000_000
 #: The result of a filter that returns None.
 NO_VERDICT = -1
 InputName = Literal[
@@ -68,7 +68,14 @@ class Operation(api.Value, frozen=True, tag=True):
     operands: tuple[int, ...]
 
 
-Step = Input | Constant | Operation
+class Guard(api.Value, frozen=True, tag=True):
+    """The value of its operand. A node for which that is NaN, or reaches the limit with either sign, needs a call."""
+
+    operand: int
+    limit: float
+
+
+Step = Input | Constant | Operation | Guard
 
 
 class Result(api.Value, frozen=True, tag=True):
@@ -86,9 +93,9 @@ class Failure(api.Value, frozen=True, tag=True):
 
 
 class Doubt(api.Value, frozen=True, tag=True):
-    """Only a call has the result. There is no text if the cause is a number that is too large, or undefined."""
+    """Only a call has the result."""
 
-    text: str = ""
+    text: str
 
 
 class Fork(api.Value, frozen=True, tag=True):
@@ -141,7 +148,7 @@ def list_ends(variants: Iterable[Variant]) -> Iterator[Fork | Result | Failure |
 
 def find_first_doubt(variants: Iterable[Variant]) -> str:
     """Return the first text of a `Doubt`; empty if there is none."""
-    return next((end.text for end in list_ends(variants) if isinstance(end, Doubt) and end.text), "")
+    return next((end.text for end in list_ends(variants) if isinstance(end, Doubt)), "")
 
 
 def _walk_blocks(root: Block) -> Iterator[tuple[Block, int]]:
@@ -193,6 +200,8 @@ def _check_variant(variant: Variant, nodes: int) -> int:
 def _check_step(step: Step, number: int, constants: int) -> int:
     if isinstance(step, Constant):
         _check_indices((step.index,), constants)
+    if isinstance(step, Guard):
+        _check_indices((step.operand,), number)
     if not isinstance(step, Operation):
         return 1
     operator = OPERATORS.get(step.name)

@@ -1,11 +1,13 @@
 """The operations of formulas. Each takes floats or columns of floats, and rounds exactly as Python does."""
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
+
+from swarmlab.plugin.decisions import Flags, Floats
 
 #: Functions of `math` that NumPy may round otherwise. The manager calls them for each node.
 MATH_FUNCTIONS = ("exp", "log", "log2", "log10", "log1p", "tanh", "hypot", "pow", "fabs")
@@ -18,6 +20,8 @@ class Operator(NamedTuple):
     operands: range
     #: Its time for each operand, compared with that of an addition.
     cost: int = 1
+    #: It takes only floats, and needs `map_over_nodes`.
+    is_scalar: bool = False
 
 
 def _call_or_nan(function: Callable[..., float], *operands: float) -> float:
@@ -27,26 +31,25 @@ def _call_or_nan(function: Callable[..., float], *operands: float) -> float:
         return math.nan  # The formula tests for it, and leaves the error to a call.
 
 
-def _map_over_nodes(function: Callable[..., float], *operands: Any) -> Any:
-    columns = np.broadcast_arrays(*operands)
-    lists = [column.ravel().tolist() for column in columns]
+def map_over_nodes(function: Callable[..., float], operands: Sequence[Any], nodes: Flags) -> Floats:
+    """Return a column that has the results for these nodes."""
+    columns = [np.broadcast_to(operand, len(nodes))[nodes] for operand in operands]
+    places: Any = slice(None)
+    if not any(map(np.ndim, operands[1:])):  # With a single column, equal nodes share a call.
+        distinct = np.unique(columns[0])
+        columns[0], places = distinct, distinct.searchsorted(columns[0])
+    lists = [column.tolist() for column in columns]
     try:
         results = list(map(function, *lists))
     except (ArithmeticError, TypeError, ValueError):
         results = list(map(partial(_call_or_nan, function), *lists))
-    return np.array(results, np.float64).reshape(columns[0].shape)
-
-
-def _map_over_distinct(function: Callable[..., float], first: Any, *others: Any) -> Any:
-    """Return `_map_over_nodes`. With a single column, equal nodes share a call."""
-    if not np.ndim(first) or any(map(np.ndim, others)):
-        return _map_over_nodes(function, first, *others)
-    distinct, places = np.unique(first, return_inverse=True)
-    return _map_over_nodes(function, distinct, *others)[places]
+    found = np.zeros(len(nodes))
+    found[nodes] = np.array(results)[places]
+    return found
 
 
 def _for_each_node(function: Callable[..., float]) -> Operator:
-    return Operator(partial(_map_over_distinct, function), range(1, 1000), cost=20)
+    return Operator(function, range(1, 1000), cost=20, is_scalar=True)
 
 
 _ONE, _TWO = range(1, 2), range(2, 3)
@@ -80,5 +83,4 @@ COMPARISONS: Mapping[str, Callable[[Any, Any], Any]] = {
     "gt": np.greater,
     "ge": np.greater_equal,
     "eq": np.equal,
-    "ne": np.not_equal,
 }

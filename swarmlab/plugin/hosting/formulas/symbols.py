@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from types import FrameType
 from typing import Any, NoReturn
 
-from swarmlab.plugin.hosting.formulas.formula import Constant, Doubt, Operation, Step
+from swarmlab.plugin.hosting.formulas.formula import Constant, Doubt, Guard, Operation, Step
 from swarmlab.plugin.hosting.formulas.operations import COMPARISONS
 from swarmlab.plugin.hosting.plain.node_probe import SPECIAL_METHODS
 
@@ -41,9 +41,9 @@ class TraceRun:
         self.doubt: Doubt | None = None
         self._numbers: dict[Step, int] = {}
 
-    def end(self, why: str = "") -> NoReturn:
+    def end(self, why: str) -> NoReturn:
         """End the run with a doubt. It counts even if the function catches the exception."""
-        self.doubt = self.doubt or Doubt(why and f"{self._locate()} {why}")
+        self.doubt = self.doubt or Doubt(f"{self._locate()} {why}")
         raise RunEnded
 
     def _check_length(self) -> None:
@@ -65,8 +65,9 @@ class TraceRun:
         return self.add(Operation(name, numbers), bound, is_int=is_int)
 
     def guard(self, symbol: "Symbol", limit: float = math.inf) -> "Symbol":
-        """Return the symbol. A node for which it is NaN, or reaches the limit, needs a call."""
-        return symbol if self.compare("lt", self.apply("abs", [symbol]), float(limit)) else self.end()
+        """Return the symbol, after a `Guard` for it."""
+        self.add(Guard(symbol.number, limit))
+        return symbol
 
     def compare(self, name: str, left: Any, right: Any) -> bool:
         """Return the outcome that a comparison has in this run."""
@@ -122,7 +123,10 @@ class Symbol(Opaque):
         self.number, self.bound, self.is_int = number, bound, is_int
 
     def __bool__(self) -> bool:
-        return self._run.compare("ne", self, 0)
+        return self != 0
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
 
     def __round__(self, digits: object = None) -> "Symbol":
         if digits is None:

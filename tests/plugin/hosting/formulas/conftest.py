@@ -34,3 +34,9 @@ def calls(monkeypatch):
 
     monkeypatch.setattr(PluginProcess, "call", call)
     return found
+
+
+@pytest.fixture
+def own_catalog():
+    with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()))) as process:
+        yield load_installed(process)

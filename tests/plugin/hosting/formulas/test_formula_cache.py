@@ -2,8 +2,6 @@
 
 import os
 import signal
-import time
-from contextlib import closing
 
 import msgspec
 import pytest
@@ -20,14 +18,13 @@ from swarmlab.plugin.hosting.formulas.formula import (
     Failure,
     Fork,
     Formula,
+    Guard,
     Input,
     Operation,
     Result,
     Variant,
     decode_formula,
 )
-from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_task
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
@@ -111,12 +108,6 @@ def test_a_label_an_option_and_a_reload_count_at_once(start, calls, tmp_path):
     assert (add_task(harness), calls["swarmlab_score"]) == ("n2", 0)
 
 
-@pytest.fixture
-def own_catalog():
-    with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()))) as process:
-        yield load_installed(process)
-
-
 def test_a_thread_ends_the_formulas_of_its_process(start, calls, own_catalog):
     thread = "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()"
     harness = start(BY_SIGN + hook("observe(decision)", thread), catalog=own_catalog)
@@ -154,10 +145,11 @@ MALFORMED = {
     "a length of 2,097,153": bytes(2**21 + 1),
     "'add' with 3 operands": to_data(Operation("add", (0, 0, 0))),
     "the index 1": to_data(Operation("neg", (1,))),
+    "the index 5": to_data(Guard(5, 1)),
     "the index -1": to_data(end=Result((-1,))),
     "the index 0": to_data(Constant(0)),
     "the index 2": to_data(end=Fork("lt", (0, 2), LEAF, LEAF)),
-    "the index 3": to_data(end=Fork("lt", (0, 0), Block((Input("cpus"),) * 3, Doubt()), Block((), Result((3,))))),
+    "the index 3": to_data(end=Fork("lt", (0, 0), Block((Input("cpus"),) * 3, Doubt("why")), Block((), Result((3,))))),
     "the comparison 'add'": to_data(end=Fork("add", (0, 0), LEAF, LEAF)),
     "a result of 0": to_data(end=Result((), is_tuple=True)),
     "a result of 2": to_data(end=Result((0, 0))),
@@ -166,9 +158,9 @@ MALFORMED = {
     ">= 0": to_data(runs=-1),
     "a column of 8": to_data(constants=(bytes(8),)),
     "labels of 101": to_data(facts=(Fact("image"),) * 101),
-    "a cost of 4,001": to_data(end=Failure((("node", "n"),) * 3999)),
-    "a cost of 4,002": to_data(end=Result((0,) * 401, is_tuple=True)),
-    "a cost of 4,022": to_data(*[Operation("pow", (0, 0))] * 201),
+    "a cost of 20,001": to_data(end=Failure((("node", "n"),) * 19_999)),
+    "a cost of 20,002": to_data(end=Result((0,) * 2001, is_tuple=True)),
+    "a cost of 20,022": to_data(*[Operation("pow", (0, 0))] * 1001),
     "recursion|overflow": b"\x81\xa1x" + b"\x91" * 10**6,
 }
 
@@ -180,9 +172,9 @@ def test_a_malformed_formula_is_refused(words):
 
 
 def test_a_large_cluster_allows_a_lower_cost():
-    data = to_data(*[Input("cpus")] * 198)
+    data = to_data(*[Input("cpus")] * 398)
     assert decode_formula(data, 100_000).variants
-    with pytest.raises(InvalidResult, match="a cost of 200, wanted: at most 199"):
+    with pytest.raises(InvalidResult, match="a cost of 400, wanted: at most 399"):
         decode_formula(data, 100_001)
 
 
@@ -208,7 +200,9 @@ class FixedTracer:
 
 
 def test_formulas_that_never_serve_twice_or_never_at_all_are_seldom_tried():
-    by_name, changing, useless = map(FixedTracer, (to_data(facts=(Fact("service"),)), to_data(), to_data(end=Doubt())))
+    by_name, changing, useless = map(
+        FixedTracer, (to_data(facts=(Fact("service"),)), to_data(), to_data(end=Doubt("why")))
+    )
     changing.is_changing = True
     assert (by_name.count_served(range(1000)), changing.count_served(range(1000))) == (69, 59)
     assert (useless.count_served(range(1000)), useless.traces, useless.versions) == (0, 1, 67)

@@ -1,7 +1,6 @@
 """Which functions have a formula, what `plugin check` says about the others, and that a formula equals a call."""
 
 import sys
-import threading
 
 import pytest
 from msgspec.structs import replace
@@ -110,7 +109,7 @@ def test_errors_and_inexact_integers_are_left_to_a_call(expression):
 @pytest.mark.parametrize(
     ("expression", "words"),
     [
-        ("node.cpus ** 0.5", "has a formula, so distinct tasks need no calls"),
+        ("node.cpus ** 0.5", "has a formula, so a few calls serve distinct tasks too"),
         ("node.age if task.cpus else 0", "has a formula, except where line 10 of mine.py reads age of the node"),
         ("len(cluster.nodes)", "has no formula: line 10 of mine.py reads nodes of the cluster"),
         ("sum(each.cpus for each in node.tasks)", "needs the real value of node.tasks"),
@@ -127,7 +126,7 @@ def test_errors_and_inexact_integers_are_left_to_a_call(expression):
         ("node.cpus / 0", "it fails for every node"),
         ("sum(node.cpus > at for at in range(8))", "more than 128 combinations"),
         ("max(node.cpus * at for at in range(900))", "more than 1,000 operations"),
-        ("max(node.cpus % at for at in range(1, 200))", "wanted: at most 4,000"),
+        ("sum([node.cpus > at for at in range(3)]) + max(node.cpus % at for at in range(1, 150))", "at most 20,000"),
     ],
 )
 def test_the_description_names_the_obstacle(expression, words):
@@ -182,14 +181,34 @@ def test_the_check_finds_a_formula_that_differs_from_a_call(hook, monkeypatch):
     assert text == f"the formula for swarmlab_{hook} of mine differs from a call for a task of batch on n1"
 
 
-@pytest.mark.parametrize("has_thread", [False, True])
-def test_the_report_says_whether_there_is_a_formula(has_thread, tmp_path, monkeypatch):
-    monkeypatch.setattr(threading, "test_has_ended", threading.Event(), raising=False)
-    source = "import threading\nfrom swarmlab.plugin import hookimpl\n"
-    source += "threading.Thread(target=threading.test_has_ended.wait, daemon=True).start()\n" * has_thread
-    (tmp_path / "mine.py").write_text(f"{source}@hookimpl\ndef swarmlab_score(node): return node.free_cpus\n")
-    report = conformance("spread", [str(tmp_path / "mine.py")], cases=0, checks=["shortcuts"])
-    threading.test_has_ended.set()
-    assert report.passed
-    wanted = "has no formula: a plugin has started a thread" if has_thread else "has a formula"
-    assert report.calls[-1].startswith(f"swarmlab_score of mine {wanted}")
+HEAD = """
+import threading
+from swarmlab.plugin import Strategy, hookimpl
+from swarmlab.plugin.hosting.formulas import tracing
+tracing.LONGEST_TRACE = 600
+"""
+FUNCTIONS = {
+    "score": "class Mine(Strategy):\n    name = 'mine'\n    def score(self, node): return node.cpus - 99\n",
+    "swarmlab_score": "@hookimpl\ndef swarmlab_score(node): return node.cpus - 99\n",
+    "swarmlab_filter": "@hookimpl\ndef swarmlab_filter(node): return node.cpus - 99 < 0\n",
+}
+
+
+@pytest.mark.parametrize("hook", FUNCTIONS)
+def test_the_check_reports_and_compares_the_formulas_of_a_plugin_process(hook, tmp_path, catalog, monkeypatch):
+    (path := tmp_path / "mine.py").write_text(HEAD + FUNCTIONS[hook])
+    subject = (f"{path}:Mine", []) if hook == "score" else ("spread", [str(path)])
+    report = conformance(*subject, cases=0, checks=["shortcuts"], catalog=catalog)
+    assert (report.passed, report.calls[-1]) == (
+        True,
+        f"{hook} of mine has a formula, so a few calls serve distinct tasks too",
+    )
+    monkeypatch.setitem(operations.OPERATORS, "sub", operations.OPERATORS["add"])
+    assert "differs from a call" in str(conformance(*subject, cases=0, checks=["shortcuts"], catalog=catalog))
+
+
+def test_the_check_names_a_thread(tmp_path, own_catalog):
+    thread = "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
+    (path := tmp_path / "mine.py").write_text(HEAD + thread + FUNCTIONS["swarmlab_score"])
+    report = conformance("spread", [str(path)], cases=0, checks=["shortcuts"], catalog=own_catalog)
+    assert "has no formula: a plugin has started a thread" in report.calls[-1]
