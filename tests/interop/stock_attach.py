@@ -21,6 +21,8 @@ services:
     healthcheck: {{test: ["CMD", "true"], interval: 4s}}
     deploy: {{replicas: {replicas}, update_config: {{parallelism: 3}}}}
 """
+#: Docker does not always spread new tasks evenly, and by default the next plan would come after five minutes.
+REPLAN_SOON = ("rebalance", "set", "drift=10s")
 #: Answers requests.
 SERVER = "mkdir /www && echo hello > /www/index.html && exec httpd -f -h /www"
 #: Looks up the tasks of both services, sends each a request, and prints `ok`, or `lost` and the address. `wget -T` of
@@ -196,9 +198,10 @@ def owner_scales_during_a_move(stage: Stage) -> None:
     stage.steps.step("docker service scale in the middle of a move")
     stage.create("web", 6, *SLOW)
     spec = stage.spec("web")
-    with attached(stage.swarm.manager, "scale", "--auto"):
+    with attached(stage.swarm.manager, "scale", "--auto") as swarmlab:
         stage.wait_move("web")
         stage.docker("service", "scale", "--detach", "web=9")
+        swarmlab(*REPLAN_SOON)
         stage.swarm.wait_spread("web", 3, 3, 3)
         stage.wait_restored("web")
     stage.steps.checked(stage.spec("web") == {**spec, "Mode": {"Replicated": {"Replicas": 9}}}, "9 replicas stay")
@@ -231,9 +234,11 @@ def owner_deploys_during_a_move(stage: Stage) -> None:
     with stage.third_worker_drained():
         deploy(6, "blue")
         stage.swarm.wait_spread("shop_web", 3, 3, 0)
-    with attached(stage.swarm.manager, "deploy", "--auto"):
+    with attached(stage.swarm.manager, "deploy", "--auto") as swarmlab:
         stage.wait_move("shop_web")
         deploy(9, "red")
+        stage.wait_restored("shop_web")
+        swarmlab(*REPLAN_SOON)
         stage.swarm.wait_spread("shop_web", 3, 3, 3)
         stage.wait_restored("shop_web")
     spec, tasks = stage.spec("shop_web"), stage.swarm.placement("shop_web")
