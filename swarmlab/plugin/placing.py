@@ -94,11 +94,7 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
 def rank_nodes(keys: SortKeys) -> Ints:
     """Return the order as one number for each node, from 0. Nodes with equal keys have equal numbers."""
     order, ranks = np.lexsort(keys[::-1]), np.zeros(len(keys[0]), np.int64)
-    is_new = np.zeros(len(order), np.bool_)
-    for key in keys:
-        ordered = key[order]
-        is_new[1:] |= ordered[1:] != ordered[:-1]
-    ranks[order] = is_new.cumsum()
+    ranks[order[1:]] = np.any([key[order[1:]] != key[order[:-1]] for key in keys], axis=0).cumsum()
     return ranks
 
 

@@ -14,6 +14,7 @@ from tests.plugin.hosting.test_look_ahead import RULES, draw_needs, draw_node
 
 SCORES = [
     lambda node: node.free_cpus,
+    lambda node: node.free_cpus + int(node.id[1]) / 9,
     lambda node: -node.cpus,
     lambda node: 0 * node.cpus,
     lambda node: node.id == "n3",
@@ -41,4 +42,5 @@ def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     fast = {name: play(name, seed) for name in names}
     monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
     monkeypatch.setattr(decision_history, "_rank_few", lambda keys, _: rank_nodes(keys))
+    monkeypatch.setattr(decision_history, "_find_untied", lambda *_: None)
     assert [name for name in names if fast[name] != play(name, seed)] == []

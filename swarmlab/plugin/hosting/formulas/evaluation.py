@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
@@ -10,11 +10,12 @@ from swarmlab.plugin.decisions import Flags, Floats, Refusals, Scores
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.formulas.formula import (
     NO_VERDICT,
+    Block,
+    Constant,
     Doubt,
     Failure,
     Fork,
     Formula,
-    Guard,
     Input,
     Operation,
     Result,
@@ -25,113 +26,128 @@ from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused, r
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import record_name
 
-
-class _Leaf(NamedTuple):
-    """An end of the function, the nodes that reach it, and the values of the steps before it."""
-
-    end: Result | Failure
-    nodes: Flags
-    values: list[Any]
+#: A block, the nodes that reach it, and the values of the steps before it. None stands for all nodes, and saves passes.
+_Visit = tuple[Block, Flags | None, list[Any]]
+#: The same for an end of the function.
+_Leaf = tuple[Result | Failure, Flags | None, list[Any]]
 
 
 def evaluate_formula(
     formula: Formula, group: Group, view: StepwiseView, inputs: InputReader, *, is_filter: bool
 ) -> Refusals | Scores | None:
     """Return what a call would return; None if only a call can tell."""
-    leaves = _find_leaves(formula, group, view, inputs)
+    size = len(view.nodes)
+    leaves = _find_leaves(formula, size, group, view, inputs)
     if not leaves:
         return None
-    result = _to_refusals(leaves, formula.reason) if is_filter else _to_scores(leaves, group, view)
+    result = _to_refusals(leaves, size, formula.reason) if is_filter else _to_scores(leaves, size, group, view)
     if result is not None:
-        for leaf in leaves:
-            for kind, name in leaf.end.names:
+        for end, _, _ in leaves:
+            for kind, name in end.names:
                 record_name(kind, name)
     return result
 
 
 @np.errstate(all="ignore")  # A step is also computed for the nodes that do not reach it.
-def _find_leaves(formula: Formula, group: Group, view: StepwiseView, inputs: InputReader) -> list[_Leaf]:
-    """Return the leaves of the nodes that may get a task; none if one of them reaches a doubt."""
-    usable = view.nodes.ready | view.nodes.asleep
-    leaves = []
+def _find_leaves(formula: Formula, size: int, group: Group, view: StepwiseView, inputs: InputReader) -> list[_Leaf]:
+    """Return the leaves of the nodes that may get a task; none if one of them needs a call."""
+    usable = inputs.read_usable(view)
+    leaves: list[_Leaf] = []
     for variant in formula.variants:
-        nodes = usable if variant.nodes is None else usable & np.frombuffer(variant.nodes, np.bool_)
-        count = np.count_nonzero(nodes)
-        values: list[Any] = []
-        waiting = [(variant.root, nodes, count, values)] if count else []
+        nodes = usable if variant.nodes is None else _intersect(usable, np.frombuffer(variant.nodes, np.bool_))
+        waiting: list[_Visit] = [(variant.root, nodes, [])] if nodes is None or _has_any(nodes) else []
         while waiting:
-            block, nodes, count, values = waiting.pop()
+            block, nodes, values = waiting.pop()
             for step in block.steps:
                 if isinstance(step, Operation):
-                    values.append(_apply(step, values, nodes))
+                    value = _apply(step, values, nodes, size)
                 elif isinstance(step, Input):
-                    values.append(inputs.read(step, group, view))
-                elif isinstance(step, Guard):
-                    values.append(values[step.operand])
-                    if np.count_nonzero(nodes & (abs(values[-1]) < step.limit)) < count:
-                        return []
+                    value = inputs.read(step, group, view)
+                elif isinstance(step, Constant):
+                    value = variant.constants[step.index]
+                    value = np.frombuffer(value) if isinstance(value, bytes) else value
                 else:
-                    constant = variant.constants[step.index]
-                    values.append(np.frombuffer(constant) if isinstance(constant, bytes) else constant)
-            end = block.end
-            if isinstance(end, Doubt):
+                    value = values[step.operand]
+                    if _has_any(_intersect(nodes, ~np.less(abs(value), step.limit))):
+                        return []
+                values.append(value)
+            if isinstance(block.end, Doubt):
                 return []
-            if not isinstance(end, Fork):
-                leaves.append(_Leaf(end, nodes, values))
-                continue
-            left, right = end.operands
-            holding = nodes & COMPARISONS[end.comparison](values[left], values[right])
-            holds = np.count_nonzero(holding)
-            if holds < count:
-                waiting.append((end.if_false, nodes ^ holding, count - holds, values.copy()))
-            if holds:
-                waiting.append((end.if_true, holding, holds, values))
+            if isinstance(block.end, Fork):
+                waiting += _follow(block.end, nodes, values)
+            else:
+                leaves.append((block.end, nodes, values))
     return leaves
 
 
-def _apply(step: Operation, values: Sequence[Any], nodes: Flags) -> Any:
+def _apply(step: Operation, values: Sequence[Any], nodes: Flags | None, size: int) -> Any:
     operator, operands = OPERATORS[step.name], map(values.__getitem__, step.operands)
-    return map_over_nodes(operator.function, [*operands], nodes) if operator.is_scalar else operator.function(*operands)
+    if operator.is_scalar:
+        return map_over_nodes(operator.function, [*operands], _to_mask(nodes, size))
+    return operator.function(*operands)
 
 
-def _to_refusals(leaves: Sequence[_Leaf], reason: str) -> Refusals | None:
-    verdicts = np.full(len(leaves[0].nodes), np.nan)
+def _follow(fork: Fork, nodes: Flags | None, values: list[Any]) -> list[_Visit]:
+    """Return the sides of a fork that any of the nodes takes."""
+    left, right = fork.operands
+    holds = COMPARISONS[fork.comparison](values[left], values[right])
+    if not _has_any(holding := _intersect(nodes, holds)):
+        return [(fork.if_false, nodes, values)]
+    if not _has_any(failing := _intersect(nodes, ~holds)):
+        return [(fork.if_true, nodes, values)]
+    return [(fork.if_false, failing, values.copy()), (fork.if_true, holding, values)]
+
+
+def _intersect(nodes: Flags | None, flags: Flags) -> Flags:
+    return flags if nodes is None else nodes & flags
+
+
+def _to_mask(nodes: Flags | None, size: int) -> Flags:
+    return np.ones(size, np.bool_) if nodes is None else nodes
+
+
+def _has_any(flags: Flags) -> bool:
+    return 1 in flags.tobytes()  # `any` takes ten times as long.
+
+
+def _to_refusals(leaves: Sequence[_Leaf], size: int, reason: str) -> Refusals | None:
+    refused = np.zeros(size, np.bool_)
+    has_true = has_none = False
     for end, nodes, values in leaves:
         if isinstance(end, Failure):
             return None
-        np.copyto(verdicts, values[end.operands[0]], where=nodes)
-    if np.count_nonzero(verdicts == NO_VERDICT) and np.count_nonzero(verdicts == 1):
-        return None  # Beside True, None may be an error.
-    return Refusals(verdicts == 0, reason)
+        verdicts = np.asarray(values[end.operands[0]])
+        refused |= _intersect(nodes, verdicts == 0)
+        has_true |= _has_any(_intersect(nodes, verdicts == 1))
+        has_none |= _has_any(_intersect(nodes, verdicts == NO_VERDICT))
+    return None if has_true and has_none else Refusals(refused, reason)  # Beside True, None may be an error.
 
 
-def _to_scores(leaves: Sequence[_Leaf], group: Group, view: StepwiseView) -> Scores | None:
+def _to_scores(leaves: Sequence[_Leaf], size: int, group: Group, view: StepwiseView) -> Scores | None:
     end, nodes, values = leaves[0]
-    size = len(nodes)
-    if isinstance(end, Result) and not end.is_tuple and np.count_nonzero(nodes) == size:
-        scores = np.zeros(size) + values[end.operands[0]]  # The usual case takes half of the passes.
+    scores = np.zeros(size)  # Results are added, since a call gives 0 for -0.0.
+    if nodes is None and isinstance(end, Result) and not end.is_tuple:
+        scores += values[end.operands[0]]
         return None if _has_nan(scores) else Scores(scores, decides=True)
-    columns, has_tuples = [np.zeros(size)], False
+    columns, has_tuples = [scores], False
     scored = np.zeros(size, np.bool_)
     for end, nodes, values in leaves:
+        mask = _to_mask(nodes, size)
         if isinstance(end, Failure):
-            if not find_refused(group, view)[nodes].all():
+            if not find_refused(group, view)[mask].all():
                 return None
             continue
-        scored |= nodes
+        scored |= mask
         has_tuples |= end.is_tuple
         for at, operand in enumerate(end.operands):
             if at == len(columns):
                 columns.append(np.zeros(size))
-            np.add(values[operand], 0.0, out=columns[at], where=nodes)  # A call gives 0 for -0.0.
+            columns[at] += np.where(mask, values[operand], 0.0)
     if any(map(_has_nan, columns)):
         return None
-    scores = columns[0]
     if has_tuples:
         scores[scored] = _flatten_tuples(np.array(columns).compress(scored, axis=1))
-    if np.count_nonzero(scored) < size:
-        scores = fill_undefined(np.where(scored, scores, np.nan))
-    return Scores(scores, decides=True)
+    return Scores(fill_undefined(np.where(scored, scores, np.nan)), decides=True)
 
 
 def _has_nan(column: Floats) -> bool:

@@ -6,6 +6,7 @@ from typing import Any
 import numpy as np
 
 from swarmlab import api
+from swarmlab.plugin.decisions import Flags
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.formulas.formula import Fact, Input
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
@@ -37,6 +38,16 @@ class InputReader:
         #: {(name, stack): ids}, for the services with this serial.
         self._ids: dict[tuple[str, str], list[api.ServiceId]] = {}
         self._serial = 0
+        #: The serial of the nodes, and `read_usable` for them.
+        self._usable: tuple[int, Flags | None] = 0, None
+
+    def read_usable(self, view: StepwiseView) -> Flags | None:
+        """Return the nodes that may get a task; None if all may."""
+        serial = view._serials[1]
+        if serial != self._usable[0]:
+            usable = view.nodes.ready | view.nodes.asleep
+            self._usable = serial, None if usable.all() else usable
+        return self._usable[1]
 
     def read(self, step: Input, group: Group, view: StepwiseView) -> Any:
         """Return a float, or a new column of floats."""

@@ -1,6 +1,6 @@
 """What the lists of `node_tasks` would count on a branch, at a fraction of their cost."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 import numpy as np
@@ -31,7 +31,7 @@ class TaskCounts:
         self._applied: dict[TaskChange, tuple[str | None, list[tuple[int, int]]]] = {}
         self._added = np.zeros(len(places), np.int64)
         #: {kind: {node: tasks}}, and the same as columns for the kinds that were read last.
-        self._kinds: defaultdict[str, Counter[int]] = defaultdict(Counter)
+        self._kinds: defaultdict[str, dict[int, int]] = defaultdict(dict)
         self._columns: dict[str, Ints] = {}
 
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
@@ -91,7 +91,7 @@ class TaskCounts:
 
     def _add_to_kind(self, kind: str, at: int, count: int) -> None:
         counts = self._kinds[kind]
-        counts[at] += count
+        counts[at] = counts.get(at, 0) + count
         if kind in self._columns:
             self._columns[kind][at] = counts[at]
         if not counts[at]:
