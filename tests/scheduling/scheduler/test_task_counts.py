@@ -51,3 +51,14 @@ def test_counts_follow_commits_and_branches(seed, monkeypatch):
         harness.remove(api.Task, task.id)
     check(view := harness.seen())
     assert not view._root.task_counts._kinds, "kinds without tasks take no memory"
+
+
+def test_changed_tasks_do_not_pile_up_while_nothing_reads_them(monkeypatch):
+    monkeypatch.setattr(task_counts, "MOST_TOUCHED", 2)
+    web = a_service("web", 3)
+    harness = SchedulerHarness([a_node("n0")], [web])
+    check(view := harness.seen())
+    harness.create(*tasks_of(web, 3), a_task("t0", slot=0), a_task("t1", slot=0))
+    assert view._root.task_counts._touched == {"t0", "t1"}
+    harness.create(a_task("t2", slot=0))
+    assert view._root.task_counts._touched is None
