@@ -166,9 +166,12 @@ async def run_side_by_side(files: Sequence[ChapterFile], jobs: int) -> list[str]
 
     for number in STOP_SIGNALS:
         asyncio.get_running_loop().add_signal_handler(number, cancel, number)
-    async with asyncio.TaskGroup() as group:
-        ordered = sorted(files, key=lambda file: -len(file.chapters))
-        runs = [group.create_task(run_in_process(file, turns)) for file in ordered]
+    alone = [file for file in files if file.module is stock_updates]  # Its containers need two cores to keep up.
+    others = sorted((file for file in files if file not in alone), key=lambda file: -len(file.chapters))
+    runs = []
+    for batch in (alone, others):
+        async with asyncio.TaskGroup() as group:
+            runs += [group.create_task(run_in_process(file, turns)) for file in batch]
     return [failure for run in runs for failure in run.result()]
 
 
