@@ -24,11 +24,11 @@ SCORES = [
 def play(strategy, seed):
     rng = random.Random(seed)
     rules = [*RULES, {"labels": {"swarmlab.affinity.with": "service==s1"}}]
-    services = [a_service(f"s{at}", 2, **draw_needs(rng), **rng.choice(rules)) for at in range(12)]
+    services = [a_service(f"s{at}", 3, **draw_needs(rng), **rng.choice(rules)) for at in range(8)]
     host = a_host(strategy, score=rng.choice(SCORES))
     harness = SchedulerHarness([draw_node(rng, at) for at in range(7)], services, host=host)
-    for tasks in zip(*(tasks_of(service, 2) for service in services), strict=True):
-        harness.create(*tasks)
+    for part in (slice(1), slice(1, 3)):
+        harness.create(*(task for service in services for task in tasks_of(service, 3)[part]))
     placed = [(task.id, task.node_id) for task in harness.view.tasks()]
     return placed, harness.scheduler._decision_history.recent(99), host.list_notes()
 
@@ -37,7 +37,7 @@ def play(strategy, seed):
 def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     catalog = load_installed()
     classes = [load_strategy_class(name, catalog)[0] for name in catalog.strategies]
-    names = [cls.name for cls in classes if shortcuts.follows_order(cls) and shortcuts.places_singly(cls)]
+    names = [cls.name for cls in classes if shortcuts.follows_order(cls)]
     assert {"spread", "binpack", "rebalance", "least-allocated"} <= set(names)
     fast = {name: play(name, seed) for name in names}
     monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
