@@ -4,11 +4,12 @@ import random
 
 import pytest
 
-from swarmlab.plugin import rank_nodes
+from swarmlab import api
+from swarmlab.plugin import Strategy, rank_nodes
 from swarmlab.plugin.hosting import shortcuts, stepwise
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.scheduling.scheduler import decision_history
-from swarmlab.testing import SchedulerHarness, a_service, tasks_of
+from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from tests.plugin.hook_builders import a_host
 from tests.plugin.hosting.test_look_ahead import RULES, draw_needs, draw_node
 
@@ -44,3 +45,20 @@ def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     monkeypatch.setattr(decision_history, "_rank_few", lambda keys, _: rank_nodes(keys))
     monkeypatch.setattr(decision_history, "_find_untied", lambda *_: None)
     assert [name for name in names if fast[name] != play(name, seed)] == []
+
+
+def test_a_strategy_that_plans_a_batch_does_not_follow_its_order():
+    members = {"__module__": "swarmlab_strategies.batch", "is_stateless": True, "places_in_order": True}
+    assert shortcuts.follows_order(type("Single", (Strategy,), members))
+    assert not shortcuts.follows_order(type("Batch", (Strategy,), {**members, "place": lambda *_: None}))
+
+
+def test_a_node_with_many_failures_loses_despite_its_score():
+    web = a_service("web", 6)
+    harness = SchedulerHarness([a_node("n0", cpus=2), a_node("n1", cpus=8)], [web], host=a_host(score=SCORES[0]))
+    nodes = []
+    for task in tasks_of(web, 6):
+        harness.create(task)
+        nodes.append(harness.task(task.id).node_id)
+        harness.report(task.id, api.TaskState.FAILED)
+    assert nodes == ["n1"] * 5 + ["n0"]

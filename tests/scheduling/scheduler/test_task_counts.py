@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Move
@@ -62,3 +63,19 @@ def test_changed_tasks_do_not_pile_up_while_nothing_reads_them(monkeypatch):
     assert view._root.task_counts._touched == {"t0", "t1"}
     harness.create(a_task("t2", slot=0))
     assert view._root.task_counts._touched is None
+
+
+def test_replaced_tasks_and_those_of_removed_nodes_are_not_counted():
+    web = a_service("web", 1)
+    harness = SchedulerHarness([a_node("n0"), a_node("n1"), a_node("n2")], [web])
+    [old] = tasks_of(web, 1)
+    harness.create(old)
+    harness.report(old.id, api.TaskState.RUNNING)
+    harness.now += api.SECOND
+    harness.create(replace(old, id="x-new", spec_version=api.Version(9)))
+    harness.create(a_task("lost", slot=0, service_annotations=api.Annotations("a")))
+    harness.change(api.Task, "lost", node_id="n2")
+    harness.remove(api.Node, "n2")
+    view = harness.seen()
+    assert old.id in view.replaced_tasks
+    check(view.after(Move(old.id, "n1", "a trial")))

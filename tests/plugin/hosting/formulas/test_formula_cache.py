@@ -108,6 +108,21 @@ def test_a_label_an_option_and_a_reload_count_at_once(start, calls, tmp_path):
     assert (add_task(harness), calls["swarmlab_score"]) == ("n2", 0)
 
 
+def test_vectorized_code_is_not_traced(catalog, calls, tmp_path):
+    strategy = "class Own(Strategy):\n    name = 'own'\n    def score(self, group, nodes, view): return None\n"
+    (tmp_path / "own.py").write_text(HEAD + strategy)
+    (tmp_path / "mine.py").write_text(HEAD + hook("score(nodes)", "return Scores(nodes.cpu_total / 1e10)"))
+    host = Host.load(f"{tmp_path}/own.py:Own", [f"{tmp_path}/mine.py"], strict=True, catalog=catalog)
+    assert (add_task(SchedulerHarness(NODES, [], host=host)), set(calls)) == ("n2", {"score", "swarmlab_score"})
+
+
+def test_another_kind_of_view_gets_a_call(start, calls):
+    harness = start(BY_SIGN)
+    view = object()
+    function = harness.host.hooks.scorers[0].function.find_remote()
+    assert (function.evaluate(Group(id="g"), view), calls) == (None, {})
+
+
 def test_a_thread_ends_the_formulas_of_its_process(start, calls, own_catalog):
     thread = "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()"
     harness = start(BY_SIGN + hook("observe(decision)", thread), catalog=own_catalog)

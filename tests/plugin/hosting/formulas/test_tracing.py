@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Reservation
-from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer, operations, tracing
+from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer, operations, substitutes, symbols, tracing
 from swarmlab.plugin.names import USED_NAMES
 from swarmlab.testing import a_node, a_service, conformance
 from swarmlab.testing.shortcut_checks import find_wrong_shortcuts
@@ -36,11 +36,11 @@ GROUP = Group(id="g", service_name="batch", labels={"zone": "b"}, reservation=Re
 class Trial:
     """A function that returns an expression, on nodes that have a task of `web` each."""
 
-    def __init__(self, expression, hook="score"):
+    def __init__(self, expression, hook="score", nodes=NODES):
         self.module = {"__name__": "mine"}
         exec(compile(f"{MODULE}def own(task, node, cluster): return {expression}", "mine.py", "exec"), self.module)
         self.host = a_host(**{hook: self.module["own"]})
-        self.view = place(a_host(), NODES, a_service("web", 3, cpus=1)).seen(self.host)
+        self.view = place(a_host(), nodes, a_service("web", 3, cpus=1)).seen(self.host)
         [self.hook] = *self.host.hooks.scorers, *self.host.hooks.filters
         self.formulas = FormulaCache(FormulaTracer(self.hook, lambda: False), is_filter=hook == "filter")
 
@@ -70,6 +70,7 @@ class Trial:
         *("task.service in map(str, range(120))", "len(str(int))", "sum(node.cpus / at for at in range(1, 70))"),
         *("math.hypot(node.cpus, node.free_cpus)", "math.pow(2, node.cpus)", "math.exp(task.cpus)"),
         *("max([each for each in (at * node.cpus for at in (1, 2))])", "any(node.cpus > at for at in (4, 7))"),
+        "task.service != 'batch'",
         *("task.labels.get(task.service, 2)", "task.service != 3", "{'batch': 2}[task.service]"),
     ],
 )
@@ -132,6 +133,29 @@ def test_errors_and_inexact_integers_are_left_to_a_call(expression):
 def test_the_description_names_the_obstacle(expression, words):
     trial = Trial(expression)
     assert words in trial.formulas.describe(GROUP, trial.view)
+
+
+def test_tuples_keep_their_order_if_all_nodes_take_one_branch():
+    trial = Trial("0, -node.cpus", nodes=NODES[:3])
+    assert trial.evaluate().values.tolist() == trial.call().values.tolist() == [2e-8, 1e-8, 0]
+
+
+@pytest.mark.parametrize(
+    ("expression", "has_formula"),
+    [
+        ("sum([node.cpus, 0, 0.1]) + node.cpus + math.prod([node.cpus, 2])", True),
+        ("sum([len(node.tasks), max(len(node.tasks), 2)])", True),
+        ("sum([len(node.tasks), max(len(node.tasks), 2.5)])", False),
+        ("sum([node.cpus, 1])", False),
+        ("sum([node.cpus], 0.1)", False),
+    ],
+)
+def test_a_compensated_sum_needs_terms_of_one_type(expression, has_formula, monkeypatch):
+    for module in (symbols, substitutes):
+        monkeypatch.setattr(module, "IS_SUM_COMPENSATED", True)
+    trial = Trial(expression)
+    found = trial.evaluate()
+    assert (found and found.values.tolist()) == (trial.call().values.tolist() if has_formula else None)
 
 
 def test_a_slow_trace_is_interrupted_and_tried_again(monkeypatch):
