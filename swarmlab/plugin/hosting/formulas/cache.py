@@ -74,7 +74,9 @@ class FormulaCache:
         formula = self._formulas.get(self._to_key(group, view))
         if formula is None and self._credit > 0:
             formula = self._trace(group, view)
-        result = formula and evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
+        result = None
+        if formula is not None:
+            result = evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
         gain = (1 if result else -1) - cost
         self._credit = min(self._credit + gain, MOST_CREDIT)
         self._has_gained = gain > 0

@@ -123,7 +123,7 @@ class Symbol(Opaque):
         self.number, self.bound, self.is_int = number, bound, is_int
 
     def __bool__(self) -> bool:
-        return self != 0
+        return not self._compare("eq", 0)
 
     def __ne__(self, other: object) -> bool:
         return not self == other
