@@ -141,7 +141,8 @@ def stack_moves_the_surplus(stage: Stage) -> None:
         container = swarm.docker("ps", "--quiet", "--filter", "name=swarmlab_attach", "--filter", "health=healthy")
         return swarm.docker("exec", "--user", "nobody", container, "swarmlab", "rebalance", "status")
 
-    until(rebalance_status, what="the container is healthy")
+    # Beside other chapters, Docker can take minutes to create a container of this image.
+    until(rebalance_status, seconds=400, what="the container is healthy")
     with asking_client(stage, "--constraint", "node.role==worker") as before:
         stage.check_surplus_moved(before)
         until(lambda: "5 of 5 moves made" in rebalance_status(), what="the plan ends")
