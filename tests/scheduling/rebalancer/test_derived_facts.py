@@ -8,7 +8,7 @@ from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import MINUTE, TaskState
-from swarmlab.plugin.hosting.processes.plugin_process import _ProcessConnection
+from swarmlab.plugin.hosting.processes.process_connection import ProcessConnection
 from swarmlab.scheduling.rebalancer import automatic_plans
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
@@ -83,8 +83,8 @@ def test_plans_by_measured_usage(compared, tmp_path):
 )
 def test_a_loop_over_tasks_crosses_to_the_manager_once_for_each_service(hook, tmp_path, monkeypatch):
     (tmp_path / "mine.py").write_text(f"from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance({hook}")
-    calls, execute = [], _ProcessConnection.execute
-    monkeypatch.setattr(_ProcessConnection, "execute", lambda self, call: calls.append(call) or execute(self, call))
+    calls, execute = [], ProcessConnection.execute
+    monkeypatch.setattr(ProcessConnection, "execute", lambda self, call: calls.append(call) or execute(self, call))
     services = [a_service(f"s{at}", 10) for at in range(30)]
     with open_host(Run(workload="", plugins=(f"{tmp_path}/mine.py",), strategy="spread")) as host:
         harness = SchedulerHarness([a_node(f"n{at}") for at in range(3)], services, host=host)
