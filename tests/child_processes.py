@@ -5,10 +5,18 @@ from pathlib import Path
 
 #: Processes that stay until this one ends: Python's resource tracker for process pools, and what starts plugins.
 _LASTING = (b"resource_tracker", b"plugin_fork_server")
+#: Processes that earlier test files have left. They may end at any time, such as at a garbage collection.
+_earlier: set[int] = set()
+
+
+def ignore_present_children() -> None:
+    """Let `children` omit the processes that exist now."""
+    _earlier.clear()
+    _earlier.update(children())
 
 
 def children(of: int | None = None) -> set[int]:
-    """Return all descendants of a process, by default of this one, except the lasting ones."""
+    """Return all descendants of a process, by default of this one, except the lasting and the earlier ones."""
     parents: dict[int, list[int]] = {}
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -25,4 +33,4 @@ def children(of: int | None = None) -> set[int]:
         below = parents.get(queue.pop(), [])
         found.update(below)
         queue += below
-    return found
+    return found - _earlier

@@ -12,6 +12,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from child_processes import ignore_present_children
 
 pytest_plugins = ["durations", "core_coverage", "hard_timeout", "searches", "kubernetes_fixture"]
 
@@ -82,11 +83,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _no_solver_waits(request: pytest.FixtureRequest) -> None:
-    """Stop the idle solver process before a file that checks for remaining processes. Others save its slow start."""
-    solver = sys.modules.get("swarmlab_strategies.optimal.solver_process")
-    if solver is not None and vars(request.module).keys() & {"children", "solver_process"}:
-        solver.stop_idle_solvers()
+def _without_earlier_processes(request: pytest.FixtureRequest) -> None:
+    """Let a file that checks for remaining processes see only its own. Other files save the slow start of a solver."""
+    if vars(request.module).keys() & {"children", "left_behind", "solver_process"}:
+        if solver := sys.modules.get("swarmlab_strategies.optimal.solver_process"):
+            solver.stop_idle_solvers()
+        ignore_present_children()
 
 
 @pytest.fixture
