@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import ExitStack, aclosing
 from typing import Any, Protocol, TypeVar
 
 import grpc
@@ -13,6 +13,7 @@ from swarmlab.api.wire import decode
 from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.control_plane.manager.controlapi import choose_strategy, service_warnings
 from swarmlab.control_plane.node import DecisionCore
+from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Methods, service_handler
 from swarmlab.framework.store import ByIdPrefix, Snapshot
@@ -118,18 +119,31 @@ class Forecaster:
             InvalidSpec: The request is not valid.
         """
         async with self._lock:
-            return await asyncio.to_thread(compute_forecasts, self._core.decision_state(), what, self._host_for)
+            return await asyncio.to_thread(self._forecast, self._core.decision_state(), what)
 
     async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
         """Return what `work` makes of the present state, with the plugins of forecasts."""
         async with self._lock:
             state = self._core.decision_state()
-            return await asyncio.to_thread(lambda: work(state.snapshot, self._host_for("", None), state.now))
+            return await asyncio.to_thread(lambda: work(state.snapshot, self._current_clone(), state.now))
 
-    def _host_for(self, strategy: str, parameters: Any) -> Host:
-        if strategy:
-            return self._host.clone(strategy, parameters)
-        if self._clone is None or self._generation != self._host.registry.generation:
+    def _forecast(self, state: DecisionState, what: api.WhatIf) -> tuple[api.Forecast, ...]:
+        with ExitStack() as clones:
+
+            def host_for(strategy: str, parameters: Any) -> Host:
+                if not strategy:
+                    return self._current_clone()
+                clone = self._host.clone(strategy, parameters)
+                clones.callback(clone.caller.close)
+                return clone
+
+            return compute_forecasts(state, what, host_for)
+
+    def _current_clone(self) -> Host:
+        if self._clone is not None and self._generation != self._host.registry.generation:
+            self._clone.caller.close()
+            self._clone = None
+        if self._clone is None:
             self._generation = self._host.registry.generation
             self._clone = self._host.clone()
         return self._clone

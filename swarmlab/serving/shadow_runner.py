@@ -106,7 +106,7 @@ class ShadowRunner:
             raise api.InvalidSpec(f"shadow strategies: {', '.join(strategies)}, wanted: each once")
         for text in strategies:
             choice = parse_choice(text)
-            self._host.clone(choice.name, choice.parameters)
+            self._host.clone(choice.name, choice.parameters).caller.close()
         self.stop()
         self._statistics = ShadowStatistics(strategies)
         if strategies:

@@ -70,6 +70,11 @@ class PluginCaller:
         #: {(plugin, hook): the scope of its last call}
         self._scopes: dict[tuple[str, str], str] = {}
 
+    def close(self) -> None:
+        """End the process in which the calls run, if they have one."""
+        if close := getattr(self.deadlines, "close", None):
+            close()
+
     def call(
         self,
         work: Callable[[], _T],

@@ -237,6 +237,8 @@ class Host(HookCalls):
     def clone(self, strategy: str | type[Strategy] = "", parameters: Mapping[str, Any] | None = None) -> Self:
         """Return a host that decides as this one does and shares no state with it. It has no observers.
 
+        The clone of a live host has its own plugin process, which `caller.close` ends.
+
         Args:
             strategy: Another strategy for the cluster, as for `load`; empty: a new instance of the same.
             parameters: {"parameter": value} of the other strategy.
@@ -251,7 +253,11 @@ class Host(HookCalls):
             return work()
         caller = PluginCaller(strict=True, deadlines=deadlines, limits=self.caller.limits)
         name = strategy if isinstance(strategy, str) else strategy.name
-        return caller.call_with_timeout(work, name or self.strategy.name, "import", caller.limits.decision)
+        try:
+            return caller.call_with_timeout(work, name or self.strategy.name, "import", caller.limits.decision)
+        except BaseException:
+            caller.close()
+            raise
 
     def _clone(
         self, strategy: str | type[Strategy], parameters: Mapping[str, Any] | None, deadlines: DeadlineRunner | None

@@ -256,6 +256,7 @@ class ProcessConnection(PluginConnection):
 
 
 def describe_end(code: int | None) -> str:
+    """Return what an exit code says about the end of the process."""
     if code is None or code >= 0:
         return f"ended its process with exit code {code}"
     cause = ", perhaps because of its memory" if -code == signal.SIGKILL else ""
