@@ -198,10 +198,11 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     allowed = {arm.name for arm in plan.arms if "one-replica" in arm.parameters.get("rebalancer.allow", "")}
     explained = {comparison.candidate for comparison in report.comparisons if comparison.standstill}
     refused = {run.arm for run in report.runs if run.held_back.refused}
+    one_replica = " The only replica of a service needs --set rebalancer.allow=one-replica, which can cause downtime."
     found += [
         f"{arm} moved no task. {'Its moves were refused' if arm in refused else 'It may have proposed none'}. "
         "Only replicas of services can move, for example to a node that returns."
-        + (" The only replica of a service needs --set rebalancer.allow=one-replica." if arm not in allowed else "")
+        + (one_replica if arm not in allowed else "")
         for arm in plan.rebalancing_arms
         if arm not in explained and {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]

@@ -124,7 +124,9 @@ def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) ->
     main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
     assert re.search(r"at the cost of 2 moves instead of 0.*\nmove count +0 +2 ", capsys.readouterr().out, re.DOTALL)
     main([*words, *WORKLOAD])
-    assert "rebalance moved no task. It may have proposed none." in capsys.readouterr().out
+    report = " ".join(capsys.readouterr().out.split())
+    assert "rebalance moved no task. It may have proposed none." in report
+    assert "allow=one-replica, which can cause downtime." in report
 
 
 def test_windows_of_a_trace_give_an_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
