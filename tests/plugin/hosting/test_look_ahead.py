@@ -50,7 +50,7 @@ OWN_NODE = [
         "task.cpus",
     ),
     *("node.count('s0')", "node.count('batch')", "rent(node)", "COSTS.get(node.label('zone'), 2)", "bool(node.tasks)"),
-    *("('rent' in node.labels)", "len(node.labels)", "node.free('disk')", "node.total('disk')", "int(node.name[1:])"),
+    *("('rent' in node.labels)", "len(node.labels)", "node.free('disk')", "node.total('disk')", "int(node.name[-1])"),
     *("sum(each.cpus for each in node.tasks)", "any(each.service == 's1' for each in node.tasks)", "3", "node.age"),
     *("sum(each.age_seconds + each.run_time for each in node.tasks)", "(node.role == 'worker')", "(node == 'n1')"),
 ]
