@@ -147,10 +147,26 @@ def stack_moves_the_surplus(stage: Stage) -> None:
         stage.check_surplus_moved(before)
         until(lambda: "5 of 5 moves made" in rebalance_status(), what="the plan ends")
     steps.shown("swarmlab rebalance status", rebalance_status())
-    swarm.docker("stack", "rm", "swarmlab")
-    until(lambda: not swarm.docker("ps", "--quiet", "--filter", "name=swarmlab_attach"), what="the service has ended")
-    swarm.docker("config", "rm", "swarmlab-state")
+    _uninstall_stack(stage)
     swarm.docker("node", "update", "--availability", "drain", "manager")
+
+
+def _uninstall_stack(stage: Stage) -> None:
+    swarm, steps = stage.swarm, stage.steps
+    steps.step("uninstalling the stack, as the guide says")
+    stage.swarmlab("rebalance", "pause", "--wait", "--timeout", "10m")
+    stage.create("web", 2, "--constraint", "node.role==worker")
+    before = swarm.placement("web")
+    swarm.docker("stack", "rm", "swarmlab")
+    until(lambda: "swarmlab_attach" not in swarm.docker("ps", "--all"), what="the service has ended")
+    steps.shown("swarmlab doctor", stage.swarmlab("doctor", check=False))
+    swarm.docker("config", "rm", "swarmlab-state")
+    swarm.docker("volume", "rm", "swarmlab_state")
+    for kind in ("service", "config", "secret", "volume", "network"):
+        names = swarm.docker(kind, "ls", "--format", "{{.Name}}").split()
+        steps.checked(not any(name.startswith("swarmlab") for name in names), f"no {kind} of swarmlab remains")
+    steps.checked(swarm.placement("web") == before, "no task has restarted")
+    swarm.docker("service", "rm", "web")
 
 
 def moves_lose_no_request(stage: Stage) -> None:
