@@ -1,6 +1,7 @@
 """Lab service of a manager: explanations, forecasts, rebalancing, strategies, plugins, workers and events."""
 
 import asyncio
+import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, aclosing
 from typing import Any, Protocol, TypeVar
@@ -110,6 +111,8 @@ class Forecaster:
         #: Generation of the host that was cloned. After a reload, it is cloned again.
         self._generation = host.registry.generation
         self._lock = asyncio.Lock()
+        #: A cancelled request releases `_lock`, but its thread goes on using the clone.
+        self._thread_lock = threading.Lock()
 
     async def forecast(self, what: api.WhatIf) -> tuple[api.Forecast, ...]:
         """Return forecasts of the change.
@@ -118,14 +121,19 @@ class Forecaster:
             NotFound: A node, a service or a strategy does not exist.
             InvalidSpec: The request is not valid.
         """
-        async with self._lock:
-            return await asyncio.to_thread(self._forecast, self._core.decision_state(), what)
+        return await self._run_in_thread(lambda state: self._forecast(state, what))
 
     async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
         """Return what `work` makes of the present state, with the plugins of forecasts."""
+        return await self._run_in_thread(lambda state: work(state.snapshot, self._current_clone(), state.now))
+
+    async def _run_in_thread(self, work: Callable[[DecisionState], T]) -> T:
+        def run(state: DecisionState) -> T:
+            with self._thread_lock:
+                return work(state)
+
         async with self._lock:
-            state = self._core.decision_state()
-            return await asyncio.to_thread(lambda: work(state.snapshot, self._current_clone(), state.now))
+            return await asyncio.to_thread(run, self._core.decision_state())
 
     def _forecast(self, state: DecisionState, what: api.WhatIf) -> tuple[api.Forecast, ...]:
         with ExitStack() as clones:

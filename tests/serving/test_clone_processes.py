@@ -1,13 +1,19 @@
-"""Forecasts and shadow strategies load users' code in further processes, none of which may stay behind."""
+"""Forecasts and shadow strategies use clones of the plugin host, each with its own process."""
 
+import asyncio
 import gc
+import threading
+from types import SimpleNamespace
 
 import pytest
 from child_processes import children
+from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.plugin import Host
+from swarmlab.serving.lab_service import Forecaster
 
 STRATEGY = """
 from swarmlab.plugin import Strategy
@@ -57,3 +63,21 @@ async def test_no_request_leaves_a_plugin_process(tmp_path):
         [renewed] = children() - own
         assert renewed != kept
     assert children() == set()
+
+
+async def test_a_request_waits_for_the_thread_of_a_cancelled_one():
+    core = SimpleNamespace(decision_state=lambda: SimpleNamespace(snapshot=None, now=0))
+    forecaster = Forecaster(core, Host.load("spread"))
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def work(*_):
+        has_begun.set()
+        may_end.wait(PATIENCE_SECONDS)
+
+    first = asyncio.create_task(forecaster.compute(work))
+    assert await asyncio.to_thread(has_begun.wait, PATIENCE_SECONDS)
+    first.cancel()
+    second = asyncio.create_task(forecaster.compute(lambda *_: may_end.is_set()))
+    await asyncio.wait([second], timeout=0.2)
+    may_end.set()
+    assert await second
