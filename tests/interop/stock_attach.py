@@ -159,7 +159,8 @@ def _uninstall_stack(stage: Stage) -> None:
     before = swarm.placement("web")
     swarm.docker("stack", "rm", "swarmlab")
     until(lambda: "swarmlab_attach" not in swarm.docker("ps", "--all"), what="the service has ended")
-    steps.shown("swarmlab doctor", stage.swarmlab("doctor", check=False))
+    findings = steps.shown("swarmlab doctor", stage.swarmlab("doctor", check=False))
+    steps.checked("an operator paused it" in findings and "move" not in findings, "it reports the pause, and no move")
     swarm.docker("config", "rm", "swarmlab-state")
     swarm.docker("volume", "rm", "swarmlab_state")
     for kind in ("service", "config", "secret", "volume", "network"):
