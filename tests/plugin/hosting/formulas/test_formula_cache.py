@@ -25,7 +25,7 @@ from swarmlab.plugin.hosting.formulas.formula import (
     Variant,
     decode_formula,
 )
-from swarmlab.testing import SchedulerHarness, a_node, a_task
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
 HEAD = "from swarmlab.plugin import *\nSIGN, TABLE, SEEN = 1, {'signs': [1]}, []\n"
@@ -63,6 +63,16 @@ def test_one_trace_serves_all_tasks_and_outlasts_changes_of_nodes(start, calls):
     harness.change(api.Node, "n2", spec=api.NodeSpec(availability=api.Availability.PAUSE))
     assert add_task(harness) == "n1"
     assert not calls
+
+
+def test_a_formula_keeps_a_global_service_off_a_node(start, calls):
+    harness = start(hook("filter(task, node)", "return task.service != 'agent' or node.cpus < 6"))
+    add_task(harness)
+    agent = a_service("agent", mode="global")
+    harness.create(agent, *(a_task(f"on-{node.id}", agent, node=node.id, slot=0) for node in NODES))
+    assigned = [task for task in harness.view.tasks() if task.status.state == api.TaskState.ASSIGNED]
+    assert sorted(task.node_id for task in assigned if task.service_id == agent.id) == ["n0", "n1"]
+    assert calls["swarmlab_filter"] == 0
 
 
 def test_an_observer_and_a_metric_leave_two_functions_their_formulas(start, calls):
