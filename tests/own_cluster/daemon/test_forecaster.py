@@ -27,11 +27,11 @@ def test_a_reload_reaches_forecasts(tmp_path: Path) -> None:
     host = Host.load(f"{file}:Mine")
     manager: Any = SimpleNamespace()
     forecaster = Forecaster(manager, host)
-    clone = forecaster._host_for("", None)
+    clone = forecaster._current_clone()
     assert clone.strategy.formula() == "before"
-    assert forecaster._host_for("", None) is clone
+    assert forecaster._current_clone() is clone
     file.write_text(FILE.format("after"))
     fresh = reload_plugins(host)
     fresh.dry_run(SchedulerHarness([a_node("n1")], host=fresh.host).seen(fresh.host))
     host.replace_plugins(fresh.host, fresh.names)
-    assert forecaster._host_for("", None).strategy.formula() == "after"
+    assert forecaster._current_clone().strategy.formula() == "after"
