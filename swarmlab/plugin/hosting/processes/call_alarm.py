@@ -14,17 +14,18 @@ from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.plugin import CallCancelled
+from swarmlab.plugin.hosting.caller import PluginCaller
 
 T = TypeVar("T")
 
 #: Seconds until the next attempt if the manager's own code runs at the deadline.
 _RETRY_SECONDS = 0.002
-_LIBRARIES = sys.stdlib_module_names | {"numpy"}
+_LIBRARIES = sys.stdlib_module_names | {"msgspec", "numpy", "pluggy"}
 #: Code of the manager that has no state, and runs for a strategy.
 _FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
 _BASE_CLASS = "swarmlab.plugin.strategy"
 #: It decides if another strategy fails, so nothing could replace it.
-_LAST_RESORT = "swarmlab_strategies.spread"
+_LAST_RESORT = "spread"
 
 
 class CallInterrupted(CallCancelled):
@@ -47,7 +48,7 @@ def run_interruptible(work: Callable[[], T], due: Callable[[], api.Instant], now
 
     def on_alarm(_: int, frame: FrameType | None) -> None:
         left = seconds_left()
-        if left <= 0 and _is_of_strategy(frame):
+        if left <= 0 and _is_of_strategy(frame) and _find_called(frame) != _LAST_RESORT:
             raise CallInterrupted
         signal.setitimer(signal.ITIMER_REAL, max(left, _RETRY_SECONDS))
 
@@ -62,6 +63,15 @@ def run_interruptible(work: Callable[[], T], due: Callable[[], api.Instant], now
             signal.setitimer(signal.ITIMER_REAL, max(earlier - (now() - began) / api.SECOND, _RETRY_SECONDS))
 
 
+def _find_called(frame: FrameType | None) -> str:
+    """Return the strategy or plugin of the innermost call. Any other code may run within it, such as a finalizer."""
+    while frame is not None:
+        if frame.f_code is PluginCaller.call_with_timeout.__code__:
+            return str(frame.f_locals["plugin"])
+        frame = frame.f_back
+    return ""
+
+
 def _is_of_strategy(frame: FrameType | None) -> bool:
     """Return whether the code that runs belongs to a strategy or plugin that another one can replace."""
     is_of_strategy = False
@@ -69,9 +79,10 @@ def _is_of_strategy(frame: FrameType | None) -> bool:
         module = str(frame.f_globals.get("__name__"))
         if module == _BASE_CLASS and "self" in frame.f_locals:
             module = type(frame.f_locals["self"]).__module__
-        if module == _LAST_RESORT:
+        if module == f"swarmlab_strategies.{_LAST_RESORT}":
             return False
-        if module.partition(".")[0] not in _LIBRARIES and module not in (*_FOR_STRATEGIES, _BASE_CLASS):
+        is_library = module.partition(".")[0] in _LIBRARIES or module.startswith("namedtuple_")
+        if not is_library and module not in (*_FOR_STRATEGIES, _BASE_CLASS):
             if module.startswith("swarmlab."):
                 break
             is_of_strategy = True

@@ -25,7 +25,7 @@ def clock() -> Instant:
 
 @pytest.fixture
 def process() -> Iterator[PluginProcess]:
-    found = PluginProcess(clock)
+    found = PluginProcess(time.time_ns)  # The frames of `clock` would count as a strategy.
     yield found
     found.close()
 
@@ -93,6 +93,21 @@ def test_the_last_resort_is_never_ended(process: PluginProcess, monkeypatch: pyt
     exec(code, names)  # as a function of that module
     monkeypatch.setattr(module.Spread, "place", names["place"])
     harness = deploy(Host.load("spread", watch=process, limits=LIMITS))
+    assert sum(harness.on().values()) == 7
+    assert not [record for record in harness.records if record.name == "plugin-failed"]
+
+
+@pytest.mark.parametrize(
+    ("strategy", "module"),
+    [("spread", "any_library"), ("binpack", "namedtuple_Row"), ("binpack", "msgspec.structs"), ("binpack", "pluggy")],
+)
+def test_what_the_manager_calls_after_the_deadline_is_not_ended(strategy, module, process, monkeypatch) -> None:
+    deploy(Host.load(strategy))  # Its first decision loads modules, which may take longer than the limit.
+    names = {"__name__": module, "time": time}
+    loop = "end = time.thread_time() + 0.3\n    while time.thread_time() < end: pass"
+    exec(f"def slow(host, plan, view):\n    {loop}\n    return plan", names)
+    monkeypatch.setattr(Host, "_keep_retry", names["slow"])
+    harness = deploy(Host.load(strategy, watch=process, limits=LIMITS))
     assert sum(harness.on().values()) == 7
     assert not [record for record in harness.records if record.name == "plugin-failed"]
 
