@@ -7,8 +7,6 @@ from swarmlab import api
 from swarmlab.control_plane.agent.exec import ControllerOperation, StartRefused
 from swarmlab.control_plane.agent.task_machine import TaskMachine
 
-pytestmark = pytest.mark.quick
-
 BIND = "--mount type=bind,source=/srv/rows,target=/data"
 VOLUME = "--mount src=rows,dst=/data"
 LEFT = "leaves its directory /srv/rows behind on w1"

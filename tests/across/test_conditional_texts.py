@@ -2,8 +2,6 @@
 
 from types import SimpleNamespace
 
-import pytest
-
 from swarmlab.cli.diagnosis.explain import _has_suggestions
 from swarmlab.cli.laboratory.reproduce.queues import _differing
 from swarmlab.laboratory import run_workload
@@ -13,8 +11,6 @@ from swarmlab.laboratory.traces.sources import _describe_excess
 from swarmlab.serving.page.scene import SlotChange
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from swarmlab.testing.cases import ServiceCase
-
-pytestmark = pytest.mark.quick
 
 
 def test_classes_of_jobs_are_named_by_their_property(tmp_path):

@@ -14,8 +14,6 @@ from swarmlab.own_cluster.executors.node_facts import NodeFacts
 from swarmlab.scheduling.facts.replica_data import ReplicaData
 from swarmlab.scheduling.facts.service_data import ServiceData
 
-pytestmark = pytest.mark.quick
-
 VOLUME = "--mount src=rows,dst=/data"
 
 

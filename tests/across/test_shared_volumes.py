@@ -7,8 +7,6 @@ import pytest
 from swarmlab import api
 from swarmlab.scheduling.facts.service_data import ServiceData
 
-pytestmark = pytest.mark.quick
-
 VOLUME = "--mount src=rows,dst=/data"
 SPLIT = "mount the volume rows, and each node has its own copy"
 

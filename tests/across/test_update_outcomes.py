@@ -10,8 +10,6 @@ from swarmlab import api
 from swarmlab.cli.connection import convergence
 from swarmlab.scheduling.facts.data_nodes import FOLLOWS_DOCKER
 
-pytestmark = pytest.mark.quick
-
 VOLUME = "--mount src=rows,dst=/data"
 EXCLUDE = "service update --constraint-add node.hostname!=w1 db"
 FILL = "service create --name big --reserve-cpu 3 --constraint node.hostname==w1"

@@ -5,8 +5,6 @@ import pytest
 from swarmlab import api
 from swarmlab.cli.connection import convergence, milestones
 
-pytestmark = pytest.mark.quick
-
 UPDATE = "service update --wait --image v2 web"
 
 

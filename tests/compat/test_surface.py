@@ -19,7 +19,7 @@ from swarmlab.cli.commands import BY_WORDS
 from swarmlab.cli.parser import Parser
 from swarmlab.plugin import hookspecs
 
-pytestmark = [pytest.mark.quick, pytest.mark.filterwarnings("ignore:swarmlab.* is deprecated:DeprecationWarning")]
+pytestmark = pytest.mark.filterwarnings("ignore:swarmlab.* is deprecated:DeprecationWarning")
 
 #: {nargs of an argument: (fewest words, most words)}. Two stands for any number.
 WORD_COUNTS = {"None": (1, 1), "?": (0, 1), "+": (1, 2), "*": (0, 2), "...": (0, 2)}

@@ -14,8 +14,6 @@ from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task
 from tests.plugin.hook_builders import a_host
 
-pytestmark = pytest.mark.quick
-
 GIB = 2**30
 STATUSES = {
     "ready": api.NodeStatus(state=api.NodeState.READY),

@@ -15,8 +15,6 @@ from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, plan_rebalance, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 
-pytestmark = pytest.mark.quick
-
 NODES = [a_node(f"n{at}") for at in range(3)]
 WEB = a_service("web", 4, cpus=1)
 

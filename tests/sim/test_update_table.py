@@ -14,8 +14,6 @@ from swarmlab.serving.config import SchedulingConfig
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.executor import ExecutorModel, TaskModel
 
-pytestmark = pytest.mark.quick
-
 ROWS = list(read_rows())
 EARLY, LATE = (RandomDuration.parse(f"{seconds}s") for seconds in (EARLY_EXIT, LATE_EXIT))
 MODELS = {

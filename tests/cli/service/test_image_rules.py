@@ -15,8 +15,6 @@ from swarmlab.own_cluster.docker_api import digests
 from swarmlab.own_cluster.docker_api.answers import DockerError
 from swarmlab.testing import a_node
 
-pytestmark = pytest.mark.quick
-
 TAG = "localhost:5000/app:1"
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 

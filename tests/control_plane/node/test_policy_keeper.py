@@ -23,8 +23,6 @@ from swarmlab.framework.store import BecameLeader, Store
 from swarmlab.plugin import Host, reload_plugins
 from swarmlab.testing import START, ManualProposer, a_node
 
-pytestmark = pytest.mark.quick
-
 A, B, C = (SchedulingPolicy(strategy=name) for name in ("binpack", "random", "least-allocated"))
 
 

@@ -17,7 +17,6 @@ from swarmlab.laboratory.reports.overview import to_overview
 from swarmlab.laboratory.traces.notes import Note, NoteCode
 from swarmlab.plugin.hosting.plugin_notes import PluginNotes
 
-pytestmark = pytest.mark.quick
 NOISE = [-3, 3] * 15
 HOOK = "mine", "swarmlab_filter"
 

@@ -15,8 +15,6 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import ArmAims
 
-pytestmark = pytest.mark.quick
-
 #: {change of a metric: its factor at each seed}
 CHANGES = {
     "down": [0.5] * 8,

@@ -20,8 +20,6 @@ from swarmlab.laboratory.traces.notes import (
     to_notes,
 )
 
-pytestmark = pytest.mark.quick
-
 BASE = {
     "pending_seconds_p99": 2,
     "unplaced": 0,

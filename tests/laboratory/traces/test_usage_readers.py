@@ -12,8 +12,6 @@ from swarmlab.laboratory.traces.usage.owners import derive_owner
 from swarmlab.laboratory.traces.usage.samples import SeriesName, read_samples
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED
 
-pytestmark = pytest.mark.quick
-
 T0, MIB = 1772442000, 1 << 20
 HEADER = "NAME   CPU %   MEM USAGE / LIMIT\n"
 

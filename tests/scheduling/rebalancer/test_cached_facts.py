@@ -20,8 +20,6 @@ from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
 from swarmlab.testing import START, a_node, a_service, a_task, a_view, an_endpoint
 
-pytestmark = pytest.mark.quick
-
 ALLOW = "swarmlab.rebalance.allow"
 RUNNING = api.TaskStatus(state=api.TaskState.RUNNING, timestamp=START)
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE)

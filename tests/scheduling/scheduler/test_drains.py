@@ -15,8 +15,6 @@ from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_
 from tests.plugin.hook_builders import a_host
 from tests.scheduling.scheduler.round_builders import DRAIN, DRAINED, HIGH, Patient, nodes_of, replaced, with_plugins
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("availability", list(api.Availability))
 def test_the_higher_priority_gets_the_only_free_node(availability):

@@ -21,8 +21,6 @@ from swarmlab.scheduling.rebalancer.state import RebalancerState, state_changes
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
 from tests.plugin.hook_builders import a_host
 
-pytestmark = pytest.mark.quick
-
 S = api.TaskState
 
 

@@ -8,8 +8,6 @@ from swarmlab.plugin import Host, Strategy
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from tests.plugin.hook_builders import a_host, place
 
-pytestmark = pytest.mark.quick
-
 NODES, DB = [a_node("n1"), a_node("n2")], a_service("db", constraints=["node.id==n2"])
 
 

@@ -14,8 +14,6 @@ from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_ta
 from tests.plugin.hook_builders import a_host, place
 from tests.scheduling.scheduler.round_builders import DRAINED, HIGH, Patient, nodes_of, replaced, with_plugins
 
-pytestmark = pytest.mark.quick
-
 S, N1, N2 = api.TaskState, a_node("n1"), a_node("n2")
 GANG = {"swarmlab.gang": "g"}
 

@@ -8,8 +8,6 @@ from swarmlab.scheduling.facts.task_states import UNCHECKED
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from tests.plugin.hook_builders import a_host
 
-pytestmark = pytest.mark.quick
-
 WEB = a_service("web", 5)
 AT_MOST_TWO = {"filter": lambda node: node.count("web") < 2}
 
