@@ -34,7 +34,7 @@ def control_plane_components(
     return (
         Allocator(),
         DataKeeper(),
-        ReplicatedOrchestrator(rng("replicated"), reports_moves=rebalancer is not None),
+        ReplicatedOrchestrator(rng("replicated"), reports_moves=rebalancer is not None, weigh=scheduler.weigh_replicas),
         GlobalOrchestrator(rng("global")),
         JobsOrchestrator(rng("jobs")),
         ConstraintEnforcer(),

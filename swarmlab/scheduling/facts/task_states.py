@@ -127,6 +127,12 @@ def waits_for_room(task: api.Task) -> bool:
     return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
 
 
+def is_failover(task: api.Task, snapshot: Snapshot) -> bool:
+    """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
+    is_delayed = task.desired_state is api.TaskState.READY
+    return bool(task.service_id) and (is_delayed or snapshot.slot_size(task.service_id, task.slot) > 1)
+
+
 def is_excluded(task: api.Task) -> bool:
     """Return whether the task only stands by on a node that its global service should not run on. Nothing awaits it."""
     cause = task.status.cause

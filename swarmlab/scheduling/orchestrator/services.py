@@ -53,6 +53,11 @@ from swarmlab.scheduling.orchestrator.slots import (
 )
 from swarmlab.scheduling.orchestrator.update import Rollout
 
+#: As `Scheduler.weigh_replicas`.
+ReplicaWeigher = Callable[
+    [api.ServiceId, Mapping[int, api.NodeId], Collection[api.TaskId], Snapshot, api.Instant], Mapping[int, int]
+]
+
 
 class ReplicatedOrchestrator(Orchestrator):
     """Creates, restarts, updates and moves the tasks of replicated services. Lives for one leader term.
@@ -62,12 +67,16 @@ class ReplicatedOrchestrator(Orchestrator):
     Args:
         ids: Source of the ids of new tasks.
         reports_moves: There is a rebalancer, which gets the reports.
+        weigh: Finds the replicas that hard affinity terms need, which a scale-down keeps.
     """
 
     name = ORCHESTRATOR
     modes = frozenset({api.Mode.REPLICATED})
 
-    def __init__(self, ids: random.Random, *, reports_moves: bool = False) -> None:
+    def __init__(
+        self, ids: random.Random, *, reports_moves: bool = False, weigh: ReplicaWeigher = lambda *_: {}
+    ) -> None:
+        self._weigh = weigh
         self._reports_moves = reports_moves
         super().__init__(ids)
 
@@ -99,7 +108,7 @@ class ReplicatedOrchestrator(Orchestrator):
                 kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
             else:
                 serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
-                kept = choose_slots_to_keep(serving, wanted, context.find_branch, keeps_running=context.prepares_first)
+                kept = self._choose_slots(serving, wanted, context)
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
         new = list(
@@ -114,6 +123,15 @@ class ReplicatedOrchestrator(Orchestrator):
         dirty = [key for key in here if all(map(context.is_dirty, active[key.number]))]
         self._sync_rollout(context, dirty, {key: slots[key.number] for key in here})
         return items
+
+    def _choose_slots(self, slots: Mapping[int, Sequence[api.Task]], count: int, context: ServiceContext) -> list[int]:
+        """Return the slots that a scale-down keeps. Docker ignores affinity terms."""
+        if not context.prepares_first:
+            return choose_slots_to_keep(slots, count, context.find_branch)
+        order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
+        nodes = {number: task.node_id for number in order for task in slots[number] if task.node_id}
+        weights = self._weigh(context.service.id, nodes, self._removing, self._view, context.now)
+        return choose_slots_to_keep(slots, count, context.find_branch, keeps_running=True, weights=weights)
 
     def _slots_of(self, service_id: api.ServiceId) -> dict[int, list[api.Task]]:
         """Return {slot number: its tasks, oldest first}."""
@@ -305,6 +323,7 @@ def choose_slots_to_keep(
     find_branch: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
     *,
     keeps_running: bool = False,
+    weights: Mapping[int, int] = {},
 ) -> list[int]:
     """Return the numbers of the `count` slots that stay, ascending.
 
@@ -315,8 +334,10 @@ def choose_slots_to_keep(
 
     `slots`: {number: active tasks of the slot}, at least `count` of them.
     `keeps_running`: a running task takes precedence over balance. In Docker, it does not.
+    `weights`: after that, so does a higher weight. The default is 0.
     """
-    order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
+    precedence = {number: (not _runs(tasks), -weights.get(number, 0)) for number, tasks in slots.items()}
+    order = sorted(slots, key=lambda number: (precedence[number], number))
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
     paths = {number: (*find_branch(node), node) for number, node in nodes.items() if node}
     placed = list(paths)
@@ -328,7 +349,7 @@ def choose_slots_to_keep(
         placed.sort(key=rank.__getitem__)
     ranking = [*placed, *(number for number in order if number not in paths)]
     if keeps_running:
-        ranking.sort(key=lambda number: not _runs(slots[number]))
+        ranking.sort(key=precedence.__getitem__)
     return sorted(ranking[:count])
 
 

@@ -1,16 +1,29 @@
 """Finds the tasks of a step that running tasks lack as their partners, such as the replacement of their database.
 
 Each is offered first, and only the nodes that suit these followers. If that fails, it is placed like any other task.
+A scale-down keeps the replicas that would be awaited in this way.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Counts, Group, Host, Ints, Placement, Refusals, ResolvedTerm, format_term, read_only
+from swarmlab.plugin import (
+    FAILURES,
+    Counts,
+    Group,
+    Host,
+    Ints,
+    Placement,
+    Refusals,
+    Reservation,
+    ResolvedTerm,
+    format_term,
+    read_only,
+)
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity
@@ -65,8 +78,11 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
         if not (unmet := [*_find_unmet(group.service, view)]):
             break
         followers = np.sum([each.followers for each in unmet], axis=0)
+        is_reliable = view.nodes.failures_of(group) < FAILURES
+        if view.capacity(group)[is_reliable].any():
+            followers = followers * is_reliable  # They gain nothing from a partner that does not run.
         reached = followers * view.capacity(group)
-        place, former = int(reached.argmax()), _find_former_place(task, view)
+        place, former = int(reached.argmax()), find_former_place(task, view)
         if former is not None and reached[former]:
             place = former
         elif former is not None and followers[former] > reached[place] and _may_wait(task, group, former, view):
@@ -77,6 +93,31 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             awaited.append(AwaitedTask(batch, task, refusals))
             view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
     return view
+
+
+def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:
+    """Return {slot: the number of followers that need it}, or -1 if it has none and violates a hard term itself.
+
+    `nodes`: {slot: its node}. Of several slots that serve the same followers, only the first is needed.
+    """
+    places = {slot: place for slot, node in nodes.items() if (place := view.nodes.index(node)) is not None}
+    weights: dict[int, int] = {}
+    for resolved in view.hard_terms(service):
+        if service not in resolved.aims:  # Else the scale-down itself may end the violation.
+            holds = affinity.keep_mask_any(resolved, view.table)
+            weights |= {slot: -1 for slot, place in places.items() if not holds[place]}
+    group = replace(view.group_of(service), id=f"kept:{service}", reservation=Reservation(), host_ports=())
+    group, counts = view.register_group(group), view.table.tasks_of(service).astype(np.int64)
+    view = view.after(Placement(group.id, np.flatnonzero(counts), -counts[counts > 0]))
+    slots, candidates = list(places), np.array([*places.values()], np.int64)
+    while unmet := [*_find_unmet(service, view)]:
+        followers = np.sum([each.followers[candidates] for each in unmet], axis=0)
+        if not followers.any():
+            break
+        best = int(followers.argmax())
+        weights[slots[best]] = int(followers[best])
+        view = view.after(Placement(group.id, candidates[[best]], np.ones(1, np.int64)))
+    return weights
 
 
 def _count_fitting(groups: Sequence[Group], view: SchedulerView) -> int:
@@ -110,7 +151,7 @@ def _count_stranded(resolved: ResolvedTerm, view: SchedulerView) -> Counts:
     return stranded
 
 
-def _find_former_place(task: api.Task, view: SchedulerView) -> int | None:
+def find_former_place(task: api.Task, view: SchedulerView) -> int | None:
     """Return the place of its predecessor, or else of the last task of its slot that had a node."""
     slot = tasks_at(view.snapshot, SlotKey(task.service_id, task.slot))
     for old in (view.snapshot.task(predecessor_of(task)), *reversed(slot)):

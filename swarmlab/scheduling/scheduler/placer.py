@@ -13,6 +13,7 @@ from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.service_data import ServiceData
+from swarmlab.scheduling.facts.task_states import is_failover
 from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.awaited_tasks import find_awaited
 from swarmlab.scheduling.scheduler.decision_history import MAX_RECORDS, LazyDecisionRecord, record_placement
@@ -22,7 +23,7 @@ from swarmlab.scheduling.scheduler.gangs import GangPlan, plan_with_gangs
 from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch
 from swarmlab.scheduling.scheduler.rollouts import find_full_nodes, join_plans, list_outgoing, without_load
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
-from swarmlab.scheduling.scheduler.steps import RoundStep, Stage, is_failover
+from swarmlab.scheduling.scheduler.steps import RoundStep, Stage
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 _AFTER, _APART = " after ", "/apart"

@@ -70,6 +70,8 @@ class SchedulingRound:
                     for outcome in rules.judge(each):
                         self._apply(outcome, pending, steps, claims)
         changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
+        if steps.held_back:
+            self._delays.append(api.SECOND)
         self._set_next_round(placer)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:

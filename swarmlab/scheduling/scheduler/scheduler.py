@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import chain
 
 from msgspec.structs import replace
@@ -37,6 +37,7 @@ from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.awaited_tasks import weigh_replicas
 from swarmlab.scheduling.scheduler.backlog import Backlog
 from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
@@ -272,6 +273,22 @@ class Scheduler:
     def violations(self, view: Snapshot, now: api.Instant) -> tuple[api.Violation, ...]:
         """Return the tasks whose node violates a constraint or a hard term of their service."""
         return self.current_view(view, now).violations()
+
+    def weigh_replicas(
+        self,
+        service: api.ServiceId,
+        nodes: Mapping[int, api.NodeId],
+        leaving: Collection[api.TaskId],
+        view: Snapshot,
+        now: api.Instant,
+    ) -> Mapping[int, int]:
+        """Return `weigh_replicas` for a scale-down. `leaving`: tasks whose removal is not committed yet."""
+        # The orchestrator receives a commit first. The view before it is cheap, and suffices for most services.
+        if service not in self.current_view(self._view or view, now).dependents:
+            return {}
+        tasks = filter(None, map(view.task, sorted(leaving)))
+        others = [task.id for task in tasks if task.service_id != service and _is_on_node(task, view)]
+        return weigh_replicas(service, nodes, self.current_view(view, now).without_tasks(others))
 
     def current_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
         """Return the cluster at `view`, as strategies see it.
@@ -509,6 +526,10 @@ class Scheduler:
         self._dirty = True
         self._deadline = api.after(now, self._latency)
         return [*effects, SetTimer(TICK, self._deadline)]
+
+
+def _is_on_node(task: api.Task, view: Snapshot) -> bool:
+    return occupies_node(task) and view.node(task.node_id) is not None
 
 
 def _equal_but_status(old: api.Task, new: api.Task) -> bool:

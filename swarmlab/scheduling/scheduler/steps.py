@@ -8,15 +8,15 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.facts.shared_volumes import group_by_volume
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_failover, is_live, tasks_at
 from swarmlab.scheduling.moves import MOVE_TO, predecessor_of
+from swarmlab.scheduling.scheduler.avoided_tasks import find_held_back, list_rivals
 from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
@@ -77,7 +77,9 @@ class StepQueue:
         self, tasks: RoundTasks, changes: RoundChanges, host: Host, predecessors: Mapping[api.TaskId, api.Task]
     ) -> None:
         self._tasks, self._view, self._snapshot, self._host = tasks, changes.view, changes.view.snapshot, host
-        self._predecessors, self._placed = predecessors, changes.placed
+        self._predecessors, self._changes, self._placed = predecessors, changes, changes.placed
+        #: The global tasks that a later round decides, as from `find_held_back`.
+        self.held_back: set[api.TaskId] = set()
         #: The unassigned tasks that no step has yet.
         self._rest = tasks.unassigned
         if host.hooks.queues:
@@ -91,7 +93,7 @@ class StepQueue:
 
     def __iter__(self) -> Iterator[RoundStep]:
         (preassigned, yielding), smaller, larger = self._split_yielding(), set[str](), set[str]()
-        if preassigned and self._view.has_rivals:
+        if preassigned and (self._view.has_rivals or any(map(self._find_rivals, preassigned))):
             fixed, free = ([*map(self._to_group, batches)] for batches in (preassigned, self._rest))
             smaller, larger = find_smaller_rivals(fixed, free, self._view, has_gangs=bool(self._host.hooks.gangs))
         yield from self._return_to_data(self._rest, {})
@@ -115,34 +117,47 @@ class StepQueue:
     def _split_yielding(self) -> tuple[list[TaskBatch], list[TaskBatch]]:
         """Return the tasks that have their nodes: the usual ones, and those of `Stage.YIELDING`."""
         usual, late = list[TaskBatch](), list[TaskBatch]()
-        for batch in self._tasks.preassigned:
+        for batch in sorted(self._tasks.preassigned, key=self._avoids_global):
             new = batch.without(self._predecessors)
-            if new.tasks and self._avoids_failover(self._to_group(batch)):
+            if new.tasks and self._avoids_failover(batch):
                 late.append(batch.to_part(new.tasks))
                 usual.append(batch.without(set(new.names)))
             else:
                 usual.append(batch)
         return [batch for batch in usual if batch.tasks], late
 
-    def _avoids_failover(self, group: Group) -> bool:
-        """Return whether a hard term keeps the group apart from a pending task that replaces another one."""
-        rivals = set[api.ServiceId]()
-        for each in self._view.binding_terms(group):
-            if each.term.hard and each.term.avoid:
-                rivals.update(each.aims if each.owner == group.service else (each.owner,))
-        tasks = (task for batch in self._rest if batch.tasks[0].service_id in rivals for task in batch.tasks)
+    def _find_rivals(self, batch: TaskBatch) -> set[api.ServiceId]:
+        return {service for service, _ in list_rivals(self._to_group(batch), self._view)}
+
+    def _avoids_global(self, batch: TaskBatch) -> bool:
+        """Return whether its own hard term avoids another global service of this round, which then goes first."""
+        own = batch.tasks[0].service_id
+        avoided = {aim for each in self._view.hard_terms(own) if each.term.avoid for aim in each.aims} - {own}
+        return bool(avoided) and any(other.tasks[0].service_id in avoided for other in self._tasks.preassigned)
+
+    def _avoids_failover(self, batch: TaskBatch) -> bool:
+        """Return whether a hard term keeps the batch apart from a pending task that replaces another one."""
+        rivals = self._find_rivals(batch)
+        tasks = (task for other in self._rest if other.tasks[0].service_id in rivals for task in other.tasks)
         return any(is_failover(task, self._snapshot) for task in tasks)
 
     def _confirm(self, stage: Stage, batches: Sequence[TaskBatch]) -> Iterator[RoundStep]:
         """Yield steps for tasks that have their nodes. If a rule counts tasks, each successor keeps its place in it."""
         for batch in batches:
+            if self._find_rivals(batch):
+                self._hold_back(batch)
             parts = [batch]
             if self._view.has_counting_rules(batch.tasks[0].service_id):
                 parts = [batch.to_part([task]) for task in batch.tasks if task.id in self._predecessors]
-                parts.append(batch.without(self._predecessors))
+                parts.append(batch.without(self._predecessors).without(self.held_back))
             for part in parts:
                 if part.tasks:
                     yield RoundStep(stage, [part], {task.id: task.node_id for task in part.tasks})
+
+    def _hold_back(self, batch: TaskBatch) -> None:
+        placed = {name for names, _ in self._placed for name in names}
+        new = batch.without(self._predecessors).tasks
+        self.held_back |= find_held_back(self._to_group(batch), new, self._changes.view, placed)
 
     def _take(self, is_wanted: Callable[[TaskBatch], bool]) -> list[TaskBatch]:
         taken = {batch.id: batch for batch in self._rest if is_wanted(batch)}
@@ -297,9 +312,3 @@ class StepQueue:
         entries.sort(key=lambda entry: (ranks[entry[1].id], entry[0]))
         for _, own in groupby(entries, key=itemgetter(0)):
             yield RoundStep(Stage.EVICTED, [batch for _, batch in own])
-
-
-def is_failover(task: api.Task, snapshot: Snapshot) -> bool:
-    """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
-    is_delayed = task.desired_state is api.TaskState.READY
-    return bool(task.service_id) and (is_delayed or snapshot.slot_size(task.service_id, task.slot) > 1)

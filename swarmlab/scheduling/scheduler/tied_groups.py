@@ -5,6 +5,7 @@ of them go where their followers fit. These come right after them, so that no ot
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -98,11 +99,7 @@ def sort_rivals(
     """Of two groups that `apart` keeps apart, put the one first that takes fewer nodes. It would else find none."""
     following = {each.group.id for own in followers.values() for each in own}
     free = {group.service: group for group in groups if group.id not in following}
-
-    def count_nodes(group: Group) -> tuple[int, int]:
-        usable = int(np.count_nonzero(view.node_capacity(group)))
-        return min(group.count, usable), usable
-
+    count_nodes = partial(_count_nodes, view=view)
     ordered: dict[str, Group] = {}
     for group in groups:
         terms = (each for each in view.binding_terms(group) if each.term.owner and each.term.avoid)
@@ -115,6 +112,19 @@ def sort_rivals(
     return [*ordered.values()]
 
 
+def _count_nodes(group: Group, view: ClusterView) -> tuple[int, int]:
+    """Return how many nodes the group takes at most, and how many it can use."""
+    usable = int(np.count_nonzero(view.node_capacity(group)))
+    return min(group.count, usable), usable
+
+
+def _list_smaller_avoided(group: Group, free: Sequence[Group], view: ClusterView) -> list[Group]:
+    """Return the groups that a hard term of the group avoids, and that take fewer nodes."""
+    avoided = {aim for each in view.binding_terms(group) if each.term.hard and each.term.avoid for aim in each.aims}
+    rivals = (each for each in free if each.service in avoided and each.priority >= group.priority)
+    return [each for each in rivals if _count_nodes(each, view) < _count_nodes(group, view)]
+
+
 def find_smaller_rivals(
     fixed: Sequence[Group], free: Sequence[Group], view: ClusterView, *, has_gangs: bool
 ) -> tuple[set[str], set[str]]:
@@ -122,7 +132,7 @@ def find_smaller_rivals(
     smaller, larger = set[str](), set[str]()
     for group in fixed:
         ordered = sort_rivals([group, *free], {}, view)
-        if before := ordered[: ordered.index(group)]:
+        if before := [*ordered[: ordered.index(group)], *_list_smaller_avoided(group, free, view)]:
             # Those that go before a smaller rival, or with it, keep their turn.
             is_tied = has_gangs or find_followers(free, view)
             before = [*before, *(each for each in free if is_tied or each.priority > group.priority)]

@@ -1,0 +1,170 @@
+"""Hard terms keep no service from running: on a faulty node, with slow commits, or after a scale-down."""
+
+import random
+from collections import Counter
+from itertools import combinations
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.control_plane.manager import controlapi
+from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.plugin import Host
+from swarmlab.sim import SimCluster, SimClusterConfig
+from swarmlab.sim.cluster import CommitModel
+from swarmlab.sim.executor import TaskModel
+from swarmlab.testing import CPU, a_service
+
+CRASHES = TaskModel(run=RandomDuration.parse("2s"), exit_code=1)
+REJECTS = TaskModel(prepare_fails=1.0)
+GLOBAL = {"replicated": None, "global_": api.GlobalService()}
+
+
+class AffinityHarness:
+    """Workers w0, w1, ... of 4 CPUs, two in each zone."""
+
+    def __init__(self, nodes=3, strategy="spread", delay="0s", **config):
+        config = SimClusterConfig(commits=CommitModel(delay=RandomDuration.parse(delay)), **config)
+        self.cluster = SimCluster(config, Host.load(strategy, ["affinity"]))
+        #: {(service, worker): how tasks behave there}
+        self.models = {}
+        self.cluster.models.tasks = SimpleNamespace(of=self._find_model)
+        for number in range(nodes):
+            self.join(number)
+        self.run(10)
+
+    def _find_model(self, task):
+        return self.models.get((task.service_annotations.name, self.node_of(task)), TaskModel())
+
+    def join(self, number):
+        name, engine = f"w{number}", api.EngineDescription(labels={"zone": str(number // 2)})
+        self.cluster.add_worker(
+            name, api.NodeDescription(hostname=name, resources=api.Resources(4 * CPU, 2**32), engine=engine)
+        )
+
+    def run(self, seconds):
+        self.cluster.run_for(api.seconds(seconds))
+
+    def put(self, name, replicas=1, term="", on="", cpus=0, wait=15, restart=None, **fields):
+        spec = a_service(name, replicas, cpus=cpus, labels={"swarmlab.affinity.a": term} if term else {}).spec
+        placement = api.Placement(constraints=(f"node.hostname=={on}",) if on else ())
+        spec = replace(spec, task=replace(spec.task, placement=placement, restart=restart), **fields)
+
+        def request(view, ids, now):
+            if (old := view.by_name(api.Service, name)) is None:
+                return controlapi.create_service(view, spec, ids, now)
+            return controlapi.update_service(view, old.id, old.meta.version.index, spec, api.Rollback.NONE, now)
+
+        self.cluster.request_with_retry(request)
+        self.run(wait)
+
+    def node_of(self, task):
+        return api.node_name(self.cluster.view.node(task.node_id))
+
+    def tasks(self, name):
+        return self.cluster.view.tasks_of(self.cluster.view.by_name(api.Service, name).id)
+
+    def running(self, name):
+        return sorted(self.node_of(task) for task in self.tasks(name) if task.status.state is api.TaskState.RUNNING)
+
+    def reboot(self, node, seconds=1, *, tasks_too=True):
+        self.cluster.kill_worker(node, tasks_too=tasks_too)
+        self.run(seconds)
+        self.cluster.start_worker(node)
+
+
+@pytest.mark.parametrize("strategy", ["spread", "rebalance", "binpack", "random", "optimal"])
+@pytest.mark.parametrize("model", [CRASHES, REJECTS], ids=["crashes", "rejects"])
+@pytest.mark.parametrize("domain", ["", " domain=engine.labels.zone"])
+def test_a_partner_leaves_the_node_on_which_it_keeps_failing(strategy, model, domain):
+    lab = AffinityHarness(4, strategy)
+    lab.put("db")
+    lab.put("web", 2, f"service==db{domain}")
+    [faulty] = lab.running("db")
+    lab.models["db", faulty] = model
+    lab.put("db", cpus=1, wait=90)
+    [node] = lab.running("db")
+    assert node != faulty
+    assert not domain or int(node[1]) // 2 == int(faulty[1]) // 2
+
+
+def test_a_partner_that_fails_everywhere_drags_no_follower_along():
+    lab = AffinityHarness(3, "rebalance")
+    lab.put("db")
+    lab.put("web", 2, "service==db")
+    home, followers = lab.running("db"), {task.id for task in lab.tasks("web")}
+    lab.models = {("db", f"w{number}"): CRASHES for number in range(3)}
+    lab.put("db", cpus=1, wait=120)
+    for _ in range(6):
+        lab.run(7)
+        assert [lab.node_of(max(lab.tasks("db"), key=lambda task: task.meta.created_at))] == home
+    assert {task.id for task in lab.tasks("web")} == followers
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_global_task_leaves_the_node_to_the_service_that_it_avoids(seed):
+    rng = random.Random(seed)
+    lab = AffinityHarness(4, delay=rng.choice(("0s", "60ms", "200ms", "1s")), history=rng.choice((0, 5)), seed=seed)
+    domain, mode = rng.choice(("", " domain=engine.labels.zone")), rng.choice(({}, {}, GLOBAL))
+    restart = api.RestartPolicy(condition=api.RestartCondition.ANY, delay=api.seconds(rng.choice((0, 5))))
+    lab.models["db", "w3"] = TaskModel(stop=RandomDuration.parse("8s"))
+    lab.put("db", on="w3", cpus=3, restart=restart, wait=rng.choice((0, 20)), **mode)
+    lab.put("batch", term=f"service!=db{domain}", wait=30, **GLOBAL)
+    expected = ["w3"], ["w0", "w1"] if domain else ["w0", "w1", "w2"]
+    assert (lab.running("db"), lab.running("batch")) == expected
+    # The rest of a zone is not kept free for a node that is down.
+    for seconds, tasks_too in [(1, True)] if domain else [(1, True), (90, True), (90, False)]:
+        lab.reboot("w3", seconds, tasks_too=tasks_too)
+        lab.run(60)
+        assert (lab.running("db"), lab.running("batch")) == expected, (seconds, tasks_too)
+
+
+@pytest.mark.parametrize("mode", [{}, GLOBAL, {"replicated": None, "replicated_job": api.ReplicatedJob(1, 1)}])
+def test_a_global_task_takes_the_node_of_a_task_that_is_not_replaced(mode):
+    lab = AffinityHarness(2, delay="200ms")
+    lab.models["db", "w1"] = TaskModel(run=RandomDuration.parse("30s"))
+    lab.put("db", on="w1", restart=api.RestartPolicy(condition=api.RestartCondition.NONE), **mode)
+    lab.put("batch", term="service!=db", wait=30, **GLOBAL)
+    assert lab.running("batch") == ["w0", "w1"]
+
+
+def test_a_crash_loop_holds_only_its_own_node():
+    lab = AffinityHarness(2, delay="100ms")
+    lab.models["db", "w1"] = REJECTS
+    lab.put("db", on="w1", restart=api.RestartPolicy(condition=api.RestartCondition.ANY, delay=5 * api.MINUTE))
+    lab.put("batch", term="service!=db", wait=400, **GLOBAL)
+    assert lab.running("batch") == ["w0"]
+
+
+@pytest.mark.parametrize("seed", range(15))
+def test_a_scale_down_strands_as_few_followers_as_possible(seed):
+    rng, lab = random.Random(seed), AffinityHarness(6, seed=seed)
+    size, domain = rng.choice(((1, ""), (2, " domain=engine.labels.zone")))
+    lab.put("db", rng.randint(6, 9))
+    followers = Counter()
+    for number in rng.sample(range(6), 3):
+        lab.put(f"web{number}", rng.randint(1, 3), f"service==db{domain}", on=f"w{number}")
+        followers[number // size] += len(lab.running(f"web{number}"))
+
+    def count_served(nodes):
+        return sum(followers[each] for each in {int(node[1]) // size for node in nodes})
+
+    count = rng.randint(1, 4)
+    most = max(map(count_served, combinations(lab.running("db"), count)))
+    lab.put("db", count)
+    assert (len(set(lab.running("db"))), count_served(lab.running("db"))) == (count, most)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_partners_that_are_scaled_down_together_stay_together(seed):
+    lab = AffinityHarness(5, "random", delay="100ms", seed=seed)
+    services = [("db", ""), ("web", "service==db")]
+    for name, term in services:
+        lab.put(name, 8, term)
+    for name, term in services[:: 1 if seed % 2 else -1]:
+        lab.put(name, 1, term, wait=0)
+    lab.run(20)
+    assert len(lab.running("db")) == 1
+    assert lab.running("db") == lab.running("web")
