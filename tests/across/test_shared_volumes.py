@@ -323,3 +323,45 @@ def test_a_job_that_cannot_fit_beside_the_writer_waits_only_for_an_absent_node(s
         cluster.type(f"node drain {min(cluster.running('db'))}")
     cluster.type(f"{JOB} --reserve-cpu 3 tar")
     assert len(cluster.tasks("backup")) == running
+
+
+def create_job(name, flags=VOLUME):
+    return f"service create --name {name} --mode replicated-job {flags} tar"
+
+
+@pytest.mark.parametrize("flags", ["", "--queue fcfs"])
+@pytest.mark.parametrize("first", ["node ls", f"service create --name agent --mode global {VOLUME} box"])
+def test_jobs_with_a_common_cache_run_in_parallel(swarm, flags, first):
+    cluster = swarm(flags)
+    cluster.type(first, *(create_job(name, f"{VOLUME} --reserve-cpu 2") for name in "abcdef"))
+    assert [len(cluster.tasks(name)) for name in "abcdef"] == [1] * 6
+
+
+@pytest.mark.parametrize("has_reader", [False, True])
+def test_a_job_waits_for_the_output_of_another_only_if_a_service_uses_it(swarm, has_reader):
+    cluster = swarm()
+    cluster.model("first", "tar", run="1s")
+    cluster.type(create_job("first", f"{VOLUME} --constraint node.hostname==w2"))
+    cluster.type("service create --name big --reserve-cpu 3 --constraint node.hostname==w2 box")
+    if has_reader:
+        cluster.type(f"service create --name web {VOLUME},readonly box")
+    cluster.type(create_job("small"), create_job("large", f"{VOLUME} --reserve-cpu 2"))
+    assert (cluster.running("small"), len(cluster.pending("large"))) == ({"w2": 1}, has_reader)
+
+
+@pytest.mark.parametrize("before", ["node ls", "service rm db"])
+@pytest.mark.parametrize("node", ["w1", "w2"])
+def test_the_volume_of_a_service_outranks_those_of_other_jobs(crowded, before, node):
+    cluster, caches = crowded(VOLUME), "--mount src=a,dst=/a --mount src=b,dst=/b"
+    cluster.type(create_job("other", f"{caches} --reserve-cpu 3 --constraint node.hostname=={node}"), before)
+    cluster.type(create_job("backup", f"{caches} {VOLUME} --reserve-cpu 2"))
+    assert cluster.running("backup") == ({} if node == "w1" else {"w1": 1})
+
+
+@pytest.mark.parametrize(("run", "exit_code", "follows"), [("1s", 0, True), ("1s", 1, True), ("1h", 0, False)])
+def test_finished_jobs_do_not_count_toward_the_limit_of_mounts(crowded, monkeypatch, run, exit_code, follows):
+    monkeypatch.setattr("swarmlab.scheduling.facts.shared_volumes.MOST_MOUNTS", 2)
+    cluster = crowded(VOLUME)
+    cluster.model("earlier", "tar", run=run, exit_code=exit_code)
+    cluster.type(create_job("earlier", f"{VOLUME} --restart-condition none"), create_job("backup"))
+    assert (cluster.running("backup") == {"w1": 1}) == follows

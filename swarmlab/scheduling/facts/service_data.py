@@ -153,7 +153,8 @@ class ServiceData:
 
     def _find_job_home(self, slot: int, own: DataHome | None) -> DataHome | None:
         """Return a copy of another service; the tasks of a job take turns. `own`: where the slot has run before."""
-        copies = [*self._copies.values()] or [*self._inherited.values()]
+        of_services = [each for each in self._copies.values() if not each.is_optional]
+        copies = of_services or [*self._inherited.values()] or [*self._copies.values()]
         if not copies:
             return None if own is None else own._replace(is_optional=True)  # It may be scratch space.
         best = copies[0]
@@ -161,7 +162,7 @@ class ServiceData:
             each for each in copies if each.source == best.source and api.node_takes_tasks(self._view.node(each.node))
         ]
         home = ready[slot % len(ready)] if ready else best
-        return home._replace(is_optional=self._may_conflict(home))
+        return home._replace(is_optional=home.is_optional or self._may_conflict(home))
 
     def _list_placed(self, service: api.Service, volume: str) -> Iterator[api.NodeId]:
         for task in sorted(filter(is_live, self._view.tasks_of(service.id)), key=age_key):
@@ -174,29 +175,42 @@ class ServiceData:
         """The nodes that the constraints allow and on which other services use its volumes, the best first."""
         found: dict[api.NodeId, list[DataHome]] = {}
         for volume in self._followed:
-            for node in map(self._view.node, self._locate(volume)):
+            nodes, has_service = self._locate(volume)
+            # A volume that only jobs use may be a cache, so they do not queue for its node.
+            is_optional = self._spec.replicated_job is not None and not has_service
+            for node in map(self._view.node, nodes):
                 if node is not None and meets_constraints(self._spec.task, node):
-                    found.setdefault(node.id, []).append(
-                        DataHome(node.id, volume, is_certain=True, service=self.name, slot=0)
+                    home = DataHome(
+                        node.id, volume, is_certain=True, service=self.name, slot=0, is_optional=is_optional
                     )
-        best = sorted(found, key=lambda node: (-len(found[node]), not api.node_takes_tasks(self._view.node(node))))
-        return {node: found[node][0] for node in best}
+                    found.setdefault(node.id, []).append(home)
 
-    def _locate(self, volume: str) -> Iterable[api.NodeId]:
-        """Return the nodes on which other services write the volume; else those of jobs that do, or of its readers."""
+        def rank(node: api.NodeId) -> tuple[int, int, bool]:
+            awaited = sum(not home.is_optional for home in found[node])
+            return -awaited, -len(found[node]), not api.node_takes_tasks(self._view.node(node))
+
+        return {node: min(found[node], key=lambda home: home.is_optional) for node in sorted(found, key=rank)}
+
+    def _locate(self, volume: str) -> tuple[Iterable[api.NodeId], bool]:
+        """Return the nodes on which other services write the volume; else those of jobs that do, or of its readers.
+
+        Also return whether one of its users is no job.
+        """
         view = self._view
         nodes, jobs, readers = list[api.NodeId](), list[api.NodeId](), list[api.NodeId]()
         for record in sorted(self._list_writers(volume), key=lambda each: (each.slot, each.since, each.service)):
             if (owner := view.by_name(api.Service, record.service)) and owner.id != self._service.id:
                 nodes.append(record.nodes[volume][0])
+        has_service = bool(nodes)
         for user in list_volume_users(view, volume, self.name):
             placed = [*self._list_placed(user, volume)]
             # A global service on many nodes says nothing about where the data is.
             if not api.mode_of(user.spec).is_global or len(set(placed)) == 1:
+                has_service |= not api.mode_of(user.spec).is_job
                 ready = (node for node in placed if api.node_takes_tasks(view.node(node)))
                 writers = jobs if api.mode_of(user.spec).is_job else nodes
                 (writers if find_named_volumes(user.spec.task)[volume] else readers).extend(ready)
-        return dict.fromkeys([*filter(view.node, nodes)] or jobs or readers)
+        return dict.fromkeys([*filter(view.node, nodes)] or jobs or readers), has_service
 
     @cached_property
     def _joined(self) -> Mapping[int, DataHome]:

@@ -10,7 +10,7 @@ from swarmlab.framework.store.snapshot import ObjectTable
 from swarmlab.plugin import OWN, affinity_terms
 from swarmlab.scheduling.facts.job_labels import GANG_LABEL
 from swarmlab.scheduling.facts.mounts import find_mounted_data
-from swarmlab.scheduling.facts.task_states import host_ports, reservations
+from swarmlab.scheduling.facts.task_states import has_stopped, host_ports, is_live, reservations
 
 #: Most mounts of one volume whose services are placed together. The cost grows with the square of their number.
 MOST_MOUNTS = 50
@@ -36,15 +36,28 @@ def _index_mounts(services: ObjectTable[api.Service]) -> dict[str, list[api.Serv
 
 def list_volume_users(view: Snapshot, volume: str, but: str) -> list[api.Service]:
     """Return the services that mount the volume, by name, without the one named `but`."""
-    users = {api.name_of(each): each for each in _index_mounts(view.table(api.Service)).get(volume, ())}
-    return [
-        users[name] for name in sorted(users) if name != but and volume in find_named_volumes(users[name].spec.task)
-    ]
+    return [user for name, user in _index_users(view.table(api.Service), volume).items() if name != but]
+
+
+@lru_cache(8)
+def _index_users(services: ObjectTable[api.Service], volume: str) -> dict[str, api.Service]:
+    users = sorted(_index_mounts(services).get(volume, ()), key=api.name_of)
+    return {api.name_of(each): each for each in users if volume in find_named_volumes(each.spec.task)}
 
 
 def is_followed(view: Snapshot, volume: str) -> bool:
-    """Return whether the volume has at most `MOST_MOUNTS`."""
-    return len(_index_mounts(view.table(api.Service)).get(volume, ())) <= MOST_MOUNTS
+    """Return whether the volume has at most `MOST_MOUNTS`. Those of finished jobs do not count."""
+    mounts = _index_mounts(view.table(api.Service)).get(volume, ())
+    return len(mounts) <= MOST_MOUNTS or _count_unfinished(view, volume) <= MOST_MOUNTS
+
+
+@lru_cache(8)
+def _count_unfinished(view: Snapshot, volume: str) -> int:
+    return sum(not _is_finished_job(view, each) for each in _index_mounts(view.table(api.Service))[volume])
+
+
+def _is_finished_job(view: Snapshot, service: api.Service) -> bool:
+    return api.mode_of(service.spec).is_job and all(map(has_stopped, filter(is_live, view.tasks_of(service.id))))
 
 
 def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
