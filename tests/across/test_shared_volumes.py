@@ -365,3 +365,16 @@ def test_finished_jobs_do_not_count_toward_the_limit_of_mounts(crowded, monkeypa
     cluster.model("earlier", "tar", run=run, exit_code=exit_code)
     cluster.type(create_job("earlier", f"{VOLUME} --restart-condition none"), create_job("backup"))
     assert (cluster.running("backup") == {"w1": 1}) == follows
+
+
+@pytest.mark.parametrize("label", ["", "--affinity service!=other"])
+def test_a_failing_job_leaves_a_cache_but_not_the_volume_of_a_service(crowded, label):
+    cluster, cache = crowded(f"{VOLUME} {label}"), "--mount src=a,dst=/a"
+    cluster.type(create_job("first", f"{cache} --constraint node.hostname==w1"))
+    for name, mount in (("build", cache), ("backup", VOLUME)):
+        cluster.model(name, "tar", run="1s", exit_code=1)
+        cluster.type(create_job(name, mount))
+        cluster.pass_time("30s")
+        cluster.model(name, "tar")
+        cluster.pass_time("10s")
+        assert [node == "w1" for node in cluster.running(name)] == [name == "backup"]

@@ -8,7 +8,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host
+from swarmlab.plugin import FAILURES, Group, Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
@@ -187,11 +187,20 @@ class StepQueue:
         for batch in batches:
             if data := ServiceData.of_task(self._snapshot, batch.tasks[0], assigned):
                 self._volumes[batch.id] = data.volumes
-                homes = ((task, data.find_home(task.slot)) for task in batch.tasks)
-                found += (DataReturn(task, home, task.id in self._with_gang) for task, home in homes if home)
+                for task in batch.tasks:
+                    home = data.find_home(task.slot)
+                    if home and not self._is_faulty_cache(home, batch):
+                        found.append(DataReturn(task, home, task.id in self._with_gang))
         self.returns |= {each.task.id: each for each in found}
         for each in sorted(found, key=self._rank_return, reverse=True):
             yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
+
+    def _is_faulty_cache(self, home: DataHome, batch: TaskBatch) -> bool:
+        """Return whether the tasks can do without this volume, and keep failing on its node."""
+        if not home.is_optional or home.source not in self._volumes[batch.id]:
+            return False
+        place = self._view.nodes.index(home.node)
+        return place is not None and bool(self._view.nodes.failures_of(self._to_group(batch))[place] >= FAILURES)
 
     def _take_sharing(self) -> list[list[TaskBatch]]:
         """Return the unbound tasks of each group of pending services with common volumes."""
