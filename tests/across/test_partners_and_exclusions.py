@@ -154,7 +154,15 @@ def test_nothing_waits_for_an_excluded_node(start, order):
     assert "pending 0" in swarm.type("top --once")
     assert "reserved" not in swarm.run("plan drain w1").out
     assert (swarm.cluster.count_waiting(), pending_lines(swarm.view)) == (0, [])
-    assert "2 of 2 tasks running" in swarm.run("service update --wait --timeout 1s --label-add a=b logs").err
+    assert swarm.service("logs").update_status.message == "update completed without 1 excluded node"
+    for line in (
+        "service update --label-add a=b logs",
+        "service update -q --label-rm a logs",
+        "node update --label-add a=b w1",
+    ):
+        waited = swarm.run(f"{line} --wait --timeout 1s")
+        assert waited.code == 0
+        assert "logs: 2 of 2 tasks running; 1 node excluded (the node is reserved)" in waited.err
     swarm.type("node update --availability active --label-rm reserved w2")
     assert list_images(swarm) == ["app:2"] * 3
 
@@ -164,6 +172,7 @@ def test_a_node_is_excluded_even_if_all_nodes_are_full(start):
     swarm.type("service create --name big --reserve-cpu 3 --constraint node.hostname==w2 app")
     create_global(swarm, "--reserve-cpu 3")
     assert " 2/2 " in swarm.type("service ls")
+    assert swarm.pending("logs") == ["the node is reserved on 1 node"]
     swarm.type("node update --label-rm reserved w2")
     assert " 2/3 " in swarm.type("service ls")
     assert (swarm.cluster.count_waiting(), len(pending_lines(swarm.view))) == (1, 1)
@@ -184,7 +193,7 @@ def test_a_later_exclusion_stops_no_task_and_blocks_no_update(start, order):
     assert list_images(swarm) == ["app", "app:2", "app:2"]
     assert ["keeps an old version" in each.text for each in list_problems(swarm)] == [True]
     waited = swarm.run("service update --wait --timeout 1s --label-add a=b logs")
-    assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (0, True)
+    assert (waited.code, "the old version stays on 1 excluded node" in waited.err) == (3, True)
     swarm.type("node update --label-rm reserved w2")
     swarm.pass_time("10s")
     assert list_images(swarm) == ["app:2"] * 3

@@ -1,5 +1,7 @@
 """Without --timeout, --wait goes on while there is progress. Each poll advances the virtual time by two seconds."""
 
+import json
+
 import pytest
 
 from swarmlab import api
@@ -83,7 +85,8 @@ def test_a_paused_node_does_not_shorten_the_monitor_time(cluster):
     cluster.type(
         "service create --name web --mode global --update-monitor 1m v1", "node update --availability pause w1"
     )
-    assert measure(cluster, UPDATE)[0] == 0
+    result = cluster.run(f"{UPDATE} --quiet")
+    assert (result.code, "the old version stays on 1 paused node" in result.err) == (0, True)
 
 
 @pytest.mark.parametrize("mode", ["replicated", "global"])
@@ -122,3 +125,92 @@ def test_the_timeout_names_the_failure_of_a_task_that_was_replaced_since_the_pol
     cluster.model("web", "v1", prepare="1s", run="1ms", exit_code=7)
     cluster.type("service create --name web --restart-delay 0s v1")
     assert "the previous task failed" in cluster.run("service scale --wait --timeout 1s web=1").err
+
+
+@pytest.mark.parametrize(
+    ("flags", "exit_code", "expected"),
+    [
+        ("--restart-delay 1h --replicas 3", 0, 0),
+        ("--restart-delay 30s --mode global", 0, 0),
+        ("--restart-delay 25s", 0, 3),
+        ("--restart-delay 5m --publish 80:80", 0, 3),
+        ("--restart-delay 1h", 1, 3),
+    ],
+)
+def test_nothing_waits_for_the_next_scheduled_run(cluster, flags, exit_code, expected):
+    cluster.model("cron", "v1", run="1ms", exit_code=exit_code)
+    code, seconds = measure(cluster, f"service create --wait --name cron {flags} v1")
+    assert (code, seconds < 90) == (expected, True)
+
+
+def test_a_periodic_task_is_updated_and_outlives_its_node(cluster):
+    cluster.model("web", "v1", run="1ms")
+    cluster.model("web", "v2", prepare="20s", run="8s")
+    cluster.type("service create --name web --replicas 2 --restart-delay 1h v1")
+    code, seconds = measure(cluster, UPDATE)
+    assert code == 0
+    assert 40 < seconds < 80
+    cluster.in_server(lambda: cluster.cluster.kill_worker("w1"))
+    cluster.pass_time("1m")
+    result = cluster.run("service scale --wait web=2")
+    assert (result.code, result.err) == (0, "web: 0 of 2 tasks running, 2 waiting for the next run\n")
+
+
+def write_stack(tmp_path, **services):
+    """Return the command that deploys {name: its section `deploy`}."""
+    services = {name: {"image": "box:1", "deploy": deploy} for name, deploy in sorted(services.items())}
+    (tmp_path / "s.yml").write_text(json.dumps({"services": services}))
+    return f"stack deploy --wait --resolve-image never -c {tmp_path}/s.yml s"
+
+
+@pytest.mark.parametrize(("stuck", "busy"), ["ab", "ba"])
+@pytest.mark.parametrize(
+    ("cpus", "deploy", "times"),
+    [
+        ("9", {"mode": "replicated-job"}, {"run": "5m"}),
+        ("1", {"mode": "replicated-job"}, {"run": "5m"}),
+        ("9", {}, {"prepare": "5m"}),
+        ("9", {"restart_policy": {"delay": "5m"}}, {"run": "1ms"}),
+    ],
+)
+def test_a_busy_service_hides_no_stuck_one(cluster, tmp_path, stuck, busy, cpus, deploy, times):
+    cluster.model(f"s_{busy}", "box:1", **times)
+    cluster.model(f"s_{stuck}", "box:1", run="1ms", exit_code=1)
+    line = write_stack(tmp_path, **{busy: deploy, stuck: {"resources": {"reservations": {"cpus": cpus}}}})
+    result = cluster.run(line)
+    assert (result.code, f"without progress: s_{stuck}: 0 of 1" in result.err) == (3, True)
+    assert cluster.cluster.elapsed < 80 * api.SECOND
+
+
+def test_a_service_may_crash_until_its_database_is_up(cluster, tmp_path):
+    cluster.model("s_app", "box:1", run="1ms", exit_code=1)
+    cluster.model("s_db", "box:1", prepare="80s")
+    code, seconds = measure(cluster, write_stack(tmp_path, app={}, db={}))
+    assert (code, 110 <= seconds <= 120) == (3, True)
+
+
+@pytest.mark.parametrize(("flags", "last", "expected"), [("--timeout 30s", "55s", 0), ("", "1h", 3)])
+def test_only_an_explicit_timeout_begins_again_for_each_service(cluster, tmp_path, flags, last, expected):
+    for name, duration in zip("abc", ("20s", "40s", last), strict=True):
+        cluster.model(f"s_{name}", "box:1", prepare=duration)
+    line = write_stack(tmp_path, a={}, b={}, c={"labels": {"swarmlab.update.timeout": "1s"}})
+    code, seconds = measure(cluster, f"{line} {flags}")
+    assert (code, seconds < 40) == (expected, bool(expected))
+
+
+def test_a_slow_stop_hides_no_stuck_task_of_a_drain(cluster):
+    for name, grace in (("slow", "5m"), ("stuck", "1s")):
+        flags = f"--stop-grace-period {grace} --label swarmlab.update.timeout=1s"
+        cluster.type(f"service create --name {name} --replicas 2 {flags} v1")
+    cluster.model("slow", "v1", stop="4m")
+    cluster.model("stuck", "v1", prepare="1h")
+    code, seconds = measure(cluster, "node drain --wait w1")
+    assert (code, seconds < 45) == (3, True)
+
+
+def test_a_global_job_names_the_rules_of_its_excluded_nodes(cluster):
+    cluster.model("patch", "v1", run="1s")
+    cluster.type("service create --name db v1")
+    result = cluster.run("service create --wait --name patch --mode global-job --affinity service!=db v1")
+    assert result.code == 0
+    assert result.err.splitlines()[-1] == "patch: 1 of 1 tasks complete; 1 node excluded (must be apart from db)"

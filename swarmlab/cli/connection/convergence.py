@@ -4,15 +4,24 @@ import argparse
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hashable, Mapping, Sequence
+from functools import partial
 from typing import Concatenate, NamedTuple, ParamSpec
 
 from swarmlab import api
 from swarmlab.api.defaults import REPLACES, is_known_server
 from swarmlab.cli.connection.client import Client
-from swarmlab.cli.connection.milestones import Milestones, WaitLimit, list_milestones, list_pauses
+from swarmlab.cli.connection.milestones import (
+    ENDED,
+    Milestones,
+    WaitLimit,
+    list_first_starts,
+    list_milestones,
+    list_pauses,
+    list_scheduled,
+)
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.output.formats import count_text
+from swarmlab.cli.output.formats import count_text, print_line
 from swarmlab.cli.parser import should_wait
 from swarmlab.formats.notation.errors import CommandError
 from swarmlab.formats.notation.terminal import printable
@@ -30,8 +39,6 @@ _STABLE = 5_000_000_000
 _SETTLED = 1_000_000_000
 #: Seconds for which a task has to stay blocked. Its stored reason may be older than the command that has unblocked it.
 _BLOCKED_SECONDS = 2.0
-#: Final states of tasks that the restart policy may replace.
-_ENDED = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
 _STUCK = (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
 
 
@@ -46,6 +53,10 @@ class ConvergenceStatus(NamedTuple):
     #: Tasks that only an operator can unblock.
     blocked_tasks: tuple[api.Task, ...] = ()
     milestones: Mapping[Hashable, int] = {}
+    #: {unfinished service: its status}, if each must make progress of its own.
+    parts: Mapping[str, "ConvergenceStatus"] = {}
+    #: `text` counts nodes that a global service leaves out. It is then printed even with --quiet.
+    omits_nodes: bool = False
 
 
 P = ParamSpec("P")
@@ -61,16 +72,36 @@ async def wait_for(
     Raises:
         CommandError: A task is blocked, or --timeout ended first; the message has the progress and the reasons.
     """
-    if not should_wait(options):
-        return
+    if should_wait(options):
+        await _poll(client, options, WaitLimit(options), partial(condition, client, *args, **kwargs))
+
+
+async def wait_for_deployment(
+    client: Client, options: argparse.Namespace, service_ids: Sequence[api.ServiceId], *, rolled_back: bool
+) -> AsyncIterator[api.ServiceId]:
+    """Yield the services in order, each once it has converged. Raises as `wait_for`, also if a later one is stuck."""
     limit = WaitLimit(options)
+    for at, service_id in enumerate(service_ids):
+        limit.renew_deadline()
+        watched = service_ids[at:] if limit.needs_milestones else [service_id]
+        await _poll(
+            client, options, limit, partial(_first_deployed, client, watched, service_ids, rolled_back=rolled_back)
+        )
+        yield service_id
+
+
+async def _poll(
+    client: Client, options: argparse.Namespace, limit: WaitLimit, condition: Callable[[], Awaitable[ConvergenceStatus]]
+) -> None:
     progress = ProgressLine(quiet=bool(options.quiet))
     unblocked_at = time.monotonic()
     while True:
-        look = await condition(client, *args, **kwargs)
+        look = await condition()
         progress.update(look.text)
         if look.done:
             progress.close()
+            if look.omits_nodes and options.quiet:
+                print_line(f"Warning: {look.text}", error=True)
             return
         if not look.blocked_tasks:
             unblocked_at = time.monotonic()
@@ -78,10 +109,12 @@ async def wait_for(
             progress.close()
             names = ", ".join(sorted({task.service_annotations.name for task in look.blocked_tasks}))
             raise CommandError("\n".join([f"blocked: {names}", *await _reasons(client, look.blocked_tasks)]))
-        if limit.is_reached(look.milestones):
+        parts = look.parts if look.parts and limit.needs_milestones else {"": look}
+        if overdue := limit.list_overdue({name: part.milestones for name, part in parts.items()}):
             progress.close()
-            reasons = await _reasons(client, look.delayed_tasks)
-            raise CommandError("\n".join([f"not done after {limit.text}: {look.text}", *reasons]), Exit.TIMED_OUT)
+            text = "; ".join(dict.fromkeys(parts[name].text for name in overdue))
+            reasons = await _reasons(client, [task for name in overdue for task in parts[name].delayed_tasks])
+            raise CommandError("\n".join([f"not done after {limit.text}: {text}", *reasons]), Exit.TIMED_OUT)
         await asyncio.sleep(_PERIOD)
 
 
@@ -130,7 +163,7 @@ async def _reason(client: Client, task: api.Task) -> str:
     tasks = await client.list_tasks(api.Filters(service_ids=(task.service_id,)))
     # In a crash loop, the task may have a successor by now.
     earlier = [other for other in tasks if (other.meta.created_at or 0) <= (task.meta.created_at or 0)]
-    ended = _find_previous([task], earlier, _ENDED)
+    ended = _find_previous([task], earlier, ENDED)
     return f"{text}; the previous task {_end(ended[0])}" if ended else text
 
 
@@ -173,16 +206,23 @@ async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.T
     )
 
 
-async def service_deployed(
-    client: Client, service_id: api.ServiceId, stack: Sequence[api.ServiceId], *, rolled_back: bool
+async def _first_deployed(
+    client: Client, watched: Sequence[api.ServiceId], stack: Sequence[api.ServiceId], *, rolled_back: bool
 ) -> ConvergenceStatus:
-    """Return `service_converged`, with the blocked tasks and the progress of its stack, on which it may depend."""
-    look = await service_converged(client, service_id, rolled_back=rolled_back)
-    if look.done:
-        return look
-    tasks = await client.list_tasks(api.Filters(service_ids=tuple(stack) or (service_id,)))
-    milestones = {**list_milestones(tasks), **look.milestones}
-    return look._replace(blocked_tasks=await find_blocked(client, tasks), milestones=milestones)
+    """Return the status of the first watched service, with the progress of each and the blocked tasks of the stack."""
+    first = await service_converged(client, watched[0], rolled_back=rolled_back)
+    if first.done:
+        return first
+    parts: dict[str, ConvergenceStatus] = {watched[0]: first}
+    for service_id in watched[1:]:
+        if not (look := await service_converged(client, service_id, rolled_back=rolled_back)).done:
+            parts[service_id] = look
+    tasks = await client.list_tasks(api.Filters(service_ids=tuple(stack)))
+    # A stack has no start order, so an application may crash until its database is up.
+    starts = list_first_starts(tasks)
+    for name in parts.keys() & {task.service_id for task in tasks if task.status.state is api.TaskState.FAILED}:
+        parts[name] = parts[name]._replace(milestones={**starts, **parts[name].milestones})
+    return first._replace(blocked_tasks=await find_blocked(client, tasks), parts=parts)
 
 
 async def service_converged(
@@ -196,23 +236,58 @@ async def service_converged(
         NotFound: The service was removed.
         CommandError: The update was paused or rolled back, or tasks ended that the restart policy does not replace.
     """
-    from swarmlab.scheduling.facts.task_states import has_finished, is_excluded, is_updating
+    from swarmlab.scheduling.facts.task_states import is_excluded
 
     try:
         service = await client.get_service(service_id)
     except api.NotFound as error:
         raise api.NotFound(f"service {service_id} was removed in the meantime") from error
-    name = api.name_of(service)
     everything = await client.list_tasks(api.Filters(service_ids=(service_id,)))
     _check_update(service, everything, rolled_back=rolled_back)
-    mode = api.mode_of(service.spec)
-    excluded = {task.node_id for task in everything if is_excluded(task)}
-    outdated = sum(_runs(task) and task.node_id in excluded for task in everything)
-    everything = tuple(task for task in everything if task.node_id not in excluded)
-    if mode.is_job:
-        return _job(service, everything)
+    excluded = {task.node_id: task for task in everything if is_excluded(task)}
+    accepted = [task for task in everything if task.node_id not in excluded]
+    if api.mode_of(service.spec).is_job:
+        return _with_exclusions(_job(service, accepted), excluded.values())
     fresh = await client.list_tasks(api.Filters(service_ids=(service_id,), up_to_date=True))
     fresh = tuple(task for task in fresh if task.node_id not in excluded)
+    look = _with_exclusions(await _check_tasks(client, service, accepted, fresh), excluded.values())
+    if service.spec.global_ is None or not look.done:
+        return look
+    updated = {task.id for task in fresh}
+    outdated = {task.node_id for task in everything if _runs(task) and task.id not in updated}
+    return await _with_outdated(client, look, outdated, excluded) if outdated else look
+
+
+def _with_exclusions(look: ConvergenceStatus, excluded: Collection[api.Task]) -> ConvergenceStatus:
+    """Return the status with the number of excluded nodes, and the rules that exclude them."""
+    if not excluded:
+        return look
+    rules = {rule.removesuffix(" on 1 node") for task in excluded for rule in task.status.err.split(" on 1 node; ")}
+    text = f"{look.text}; {count_text(len(excluded), 'node')} excluded ({'; '.join(sorted(rules))})"
+    return look._replace(text=text, omits_nodes=True)
+
+
+async def _with_outdated(
+    client: Client, look: ConvergenceStatus, outdated: set[api.NodeId], excluded: Mapping[api.NodeId, api.Task]
+) -> ConvergenceStatus:
+    """Return the status of a global service whose old version runs on these nodes. Only a pause excuses that."""
+    if waiting := tuple(excluded[node] for node in sorted(outdated) if node in excluded):
+        text = f"{look.text}; the old version stays on {count_text(len(waiting), 'excluded node')}"
+        return look._replace(done=False, text=text, delayed_tasks=waiting)
+    paused = {node.id for node in await client.list_nodes() if node.spec.availability is api.Availability.PAUSE}
+    if not outdated <= paused:
+        return look._replace(done=False)
+    text = f"{look.text}; the old version stays on {count_text(len(outdated), 'paused node')}"
+    return look._replace(text=text, omits_nodes=True)
+
+
+async def _check_tasks(
+    client: Client, service: api.Service, everything: Sequence[api.Task], fresh: Sequence[api.Task]
+) -> ConvergenceStatus:
+    """Return the status of a service that is no job. `fresh`: those of its tasks that are up to date."""
+    from swarmlab.scheduling.facts.task_states import has_finished, is_updating
+
+    name, mode = api.name_of(service), api.mode_of(service.spec)
     wanted, alive = _wanted(service, mode, fresh)
     leaving = [task for task in everything if _is_leaving(task)]
     gone = await _down_nodes(client) if leaving else frozenset()
@@ -221,16 +296,18 @@ async def service_converged(
     text = f"{name}: {max(len(alive), min(len(serving), wanted))} of {wanted} tasks running"
     if len(alive) < min(len(serving), wanted):
         text += f", {len(alive)} of them updated"
-    if outdated:
-        text += f"; the old version stays on {count_text(outdated, 'excluded node')}"
+    scheduled = {task.id for task in list_scheduled(everything)} & {task.id for task in fresh}
+    scheduled -= {task.id for task in alive}  # It may have started between the two requests.
+    if scheduled:
+        text += f", {len(scheduled)} waiting for the next run"
     unproven = [task for task in alive if _age(task.status.timestamp) < _STABLE]
     restarted = _find_previous(unproven, fresh, (api.TaskState.FAILED, api.TaskState.REJECTED))
     if restarted:
         text += f"; {slot_name(restarted[0])} {_end(restarted[0])}"
     if leaving:
         text += f", {len(leaving)} stopping"
-    running = {task.id for task in alive}
-    meant = (task for task in fresh if task.id not in running and task.desired_state <= api.TaskState.RUNNING)
+    converged = scheduled.union(task.id for task in alive)
+    meant = (task for task in fresh if task.id not in converged and task.desired_state <= api.TaskState.RUNNING)
     late = tuple(sorted(meant, key=lambda task: (task.slot, task.id)))
     milestones = list_milestones(everything)
     if (status := service.update_status) and is_updating(service):
@@ -240,13 +317,11 @@ async def service_converged(
     _check_ended(text, [task for task in ended if _is_dead_server(task, service)], 0)
     # The tasks that a global service wants are without them.
     complete = [task for task in ended if task.status.state is api.TaskState.COMPLETE and not mode.is_global]
-    complete = complete[: max(wanted - len(alive), 0)]
+    complete = complete[: max(wanted - len(converged), 0)]
     if complete:
         text += f", {len(complete)} ended with exit code 0"
-    missing = wanted - len(alive) - len(complete)
+    missing = wanted - len(converged) - len(complete)
     _check_ended(text, [task for task in ended if task not in complete and not has_finished(task)], missing)
-    if wanted == 0 and outdated:
-        return ConvergenceStatus(False, text)
     if wanted == 0 and mode.is_global:
         is_old = _age(service.meta.updated_at or service.meta.created_at) >= _EMPTY
         return ConvergenceStatus(
@@ -282,7 +357,7 @@ def _check_update(service: api.Service, tasks: Sequence[api.Task], *, rolled_bac
         text = f"the update failed and was rolled back; see 'swarmlab service ps {name}'"
     else:
         return
-    exited = [task for task in newest_first(tasks) if task.status.state in _ENDED]
+    exited = [task for task in newest_first(tasks) if task.status.state in ENDED]
     if exited and _is_exited_server(exited[0]):
         text += f"\n  {slot_name(exited[0])} ({exited[0].id}) {_end(exited[0])}, but a server must keep running; "
         text += "a migration needs the mode replicated-job"
@@ -309,7 +384,7 @@ def _not_replaced(tasks: Sequence[api.Task]) -> list[api.Task]:
         newest.setdefault(place_of(task), task)
     filled = {place_of(task) for task in tasks if task.desired_state <= api.TaskState.COMPLETE}
     return sorted(
-        (task for place, task in newest.items() if place not in filled and task.status.state in _ENDED),
+        (task for place, task in newest.items() if place not in filled and task.status.state in ENDED),
         key=lambda task: (task.slot, task.id),
     )
 
@@ -382,19 +457,15 @@ async def _look_at(client: Client, service_id: api.ServiceId) -> ConvergenceStat
 
 async def cluster_converged(client: Client, apart: frozenset[api.ServiceId] = frozenset()) -> ConvergenceStatus:
     """Return whether all services have their tasks, except jobs and the services in `apart`."""
-    late: list[api.Task] = []
-    behind = []
-    milestones: dict[Hashable, int] = {}
+    looks: dict[str, ConvergenceStatus] = {}
     for service in await client.list_services():
-        if api.mode_of(service.spec).is_job or service.id in apart:
-            continue
-        found = await _look_at(client, service.id)
-        if not found.done:
-            behind.append(found.text)
-            late += found.delayed_tasks
-            milestones.update(found.milestones)
-    text = "; ".join(behind) or "all tasks are running"
-    return ConvergenceStatus(not behind, text, tuple(late), milestones=milestones)
+        if not (api.mode_of(service.spec).is_job or service.id in apart):
+            looks[service.id] = await _look_at(client, service.id)
+    if behind := {name: look for name, look in looks.items() if not look.done}:
+        late = tuple(task for look in behind.values() for task in look.delayed_tasks)
+        return ConvergenceStatus(False, "; ".join(look.text for look in behind.values()), late, parts=behind)
+    omissions = [look.text for look in looks.values() if look.omits_nodes]
+    return ConvergenceStatus(True, "; ".join(["all tasks are running", *omissions]), omits_nodes=bool(omissions))
 
 
 async def services_removed(client: Client, service_ids: Sequence[str], names: Sequence[str]) -> ConvergenceStatus:
@@ -417,9 +488,11 @@ async def node_empty(client: Client, node_id: api.NodeId, name: str) -> Converge
     if left and node_id in await _down_nodes(client):
         return ConvergenceStatus(True, f"{name}: down")
     text = f"{name}: {count_text(len(left), 'task')} left"
-    return ConvergenceStatus(
-        not left, text, left, milestones=await read_milestones(client, {task.service_id for task in left})
-    )
+    parts: dict[str, ConvergenceStatus] = {}
+    for service_id in sorted({task.service_id for task in left}):
+        own = tuple(task for task in left if task.service_id == service_id)
+        parts[service_id] = ConvergenceStatus(False, text, own, milestones=await read_milestones(client, [service_id]))
+    return ConvergenceStatus(not left, text, left, parts=parts)
 
 
 async def read_milestones(client: Client, service_ids: Collection[api.ServiceId]) -> Milestones:

@@ -14,6 +14,11 @@ from swarmlab.scheduling.facts.service_health import LOOP, newest_first, place_o
 
 #: {milestone: how long it may last, in nanoseconds}
 Milestones = Mapping[Hashable, int]
+#: From this restart delay on, a task that exits with 0 is periodic. Below it, it counts as a server that daemonizes.
+_SHORTEST_PERIOD = 30 * api.SECOND
+#: Final states of tasks that the restart policy may replace.
+ENDED = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
+_STARTING = (api.TaskState.PREPARING, api.TaskState.STARTING)
 
 
 class WaitLimit:
@@ -23,18 +28,39 @@ class WaitLimit:
         self._timeout: int = options.timeout
         self.needs_milestones = self._timeout > 0 and not options.has_timeout
         self.text = api.format_duration(options.timeout) + (" without progress" if self.needs_milestones else "")
-        self._reached_at: dict[Hashable, int] = {}
-        #: Milestones that have lasted since they were first reached.
-        self._open: set[Hashable] = set()
-        self._progress_at = monotonic_ns()
+        self._timers: dict[str, _StallTimer] = {}
 
     def is_reached(self, milestones: Milestones) -> bool:
         """Take the milestones of a poll, and return whether the time is over."""
-        return 0 < self._timeout <= self._measure_stall(milestones if self.needs_milestones else {})
+        return bool(self.list_overdue({"": milestones}))
 
-    def _measure_stall(self, milestones: Milestones) -> int:
-        """Return the time since a milestone first began or ended, beyond the time that the present ones may last."""
+    def list_overdue(self, milestones: Mapping[str, Milestones]) -> list[str]:
+        """Take the milestones of each unfinished service, and return the services whose time is over."""
         now = monotonic_ns()
+        self._timers = {name: self._timers.get(name) or _StallTimer(now) for name in milestones}
+        overdue = []
+        for name, timer in self._timers.items():
+            if 0 < self._timeout <= timer.measure(milestones[name] if self.needs_milestones else {}, now):
+                overdue.append(name)
+        return overdue
+
+    def renew_deadline(self) -> None:
+        """Let an explicit --timeout begin again, for the next service of a command."""
+        if not self.needs_milestones:
+            self._timers = {}
+
+
+class _StallTimer:
+    """The time without progress of one service."""
+
+    def __init__(self, now: int) -> None:
+        self._reached_at: dict[Hashable, int] = {}
+        #: Milestones that have lasted since they were first reached.
+        self._open: set[Hashable] = set()
+        self._progress_at = now
+
+    def measure(self, milestones: Milestones, now: int) -> int:
+        """Return the time since a milestone first began or ended, beyond the time that the present ones may last."""
         new, ended = milestones.keys() - self._reached_at.keys(), self._open - milestones.keys()
         if new or ended:
             self._progress_at = now
@@ -47,7 +73,7 @@ class WaitLimit:
 def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
     """Return the milestones of the tasks that have not ended, and of completed jobs."""
     found: dict[Hashable, int] = {}
-    failures_in_a_row = Counter[Hashable]()
+    failures_in_a_row, reruns = Counter[Hashable](), {task.id for task in _list_reruns(tasks)}
     for task in reversed(newest_first(tasks)):
         step, state = _to_step(task), task.status.state
         if state in (api.TaskState.FAILED, api.TaskState.REJECTED):
@@ -55,11 +81,38 @@ def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
             continue
         failures = failures_in_a_row.pop(step, 0)
         is_wanted = task.desired_state <= api.TaskState.COMPLETE
-        if is_wanted and failures >= LOOP:
+        if task.id in reruns or (is_wanted and failures >= LOOP):
             continue
         if is_wanted or state <= api.TaskState.RUNNING:
             found[step, failures, state, is_wanted] = _find_duration(task)
     return found
+
+
+def list_first_starts(tasks: Sequence[api.Task]) -> Milestones:
+    """Return the milestones of the services that have no running task yet, but pull an image or await health."""
+    starting = {task.service_id for task in tasks if task.status.state in _STARTING}
+    starting -= {task.service_id for task in tasks if task.status.state is api.TaskState.RUNNING}
+    return list_milestones([task for task in tasks if task.service_id in starting])
+
+
+def list_scheduled(tasks: Sequence[api.Task]) -> list[api.Task]:
+    """Return the periodic tasks that await their next run."""
+    return [task for task in _list_reruns(tasks) if _is_periodic(task)]
+
+
+def _is_periodic(task: api.Task) -> bool:
+    has_ports = task.endpoint is not None and task.endpoint.spec is not None and task.endpoint.spec.ports
+    return not has_ports and (api.restart_policy(task.spec).delay or 0) >= _SHORTEST_PERIOD
+
+
+def _list_reruns(tasks: Sequence[api.Task]) -> list[api.Task]:
+    """Return the tasks that await the restart delay in a slot whose last run has exited with 0."""
+    last_runs: dict[Hashable, api.TaskState] = {}
+    for task in newest_first(tasks):
+        if task.status.state in (api.TaskState.RUNNING, *ENDED):
+            last_runs.setdefault((task.service_id, place_of(task)), task.status.state)
+    delayed = (task for task in tasks if task.status.state is task.desired_state is api.TaskState.READY)
+    return [task for task in delayed if last_runs.get((task.service_id, place_of(task))) is api.TaskState.COMPLETE]
 
 
 def list_pauses(service: api.Service, status: api.UpdateStatus, updated: Sequence[api.Task]) -> dict[Hashable, int]:
@@ -90,10 +143,10 @@ def _find_duration(task: api.Task) -> int:
         return 0
     if task.desired_state > api.TaskState.COMPLETE:
         return api.stop_grace_period(task.spec)
+    longest = start_timeout(task.service_annotations.labels)
     if state is api.TaskState.READY:
-        return api.restart_policy(task.spec).delay or 0
+        delay = api.restart_policy(task.spec).delay or 0
+        return delay if delay <= longest else 0
     # A node reports nothing while it pulls an image, waits for a health check, or runs a job.
     is_working = state is api.TaskState.RUNNING and task.job_iteration is not None
-    if is_working or state in (api.TaskState.PREPARING, api.TaskState.STARTING):
-        return start_timeout(task.service_annotations.labels)
-    return 0
+    return longest if is_working or state in _STARTING else 0

@@ -2,12 +2,11 @@
 
 import argparse
 import random
-from collections.abc import Sequence
 
 from swarmlab import api
 from swarmlab.api.mount_sources import find_written_sources
 from swarmlab.cli.connection.client import Client, connect, find_object, find_service, update_spec
-from swarmlab.cli.connection.convergence import service_deployed, wait_for
+from swarmlab.cli.connection.convergence import wait_for, wait_for_deployment
 from swarmlab.cli.objects import inspect, rm  # noqa: F401
 from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import scales, should_wait
@@ -31,7 +30,7 @@ async def create(options: argparse.Namespace) -> None:
         service = await client.create_service(spec)
         await warn(client, spec)
         print(service.id)
-        await wait_for_service(client, options, service.id)
+        await wait_for_services(client, options, service.id)
 
 
 async def with_files(client: Client, request: ServiceRequest) -> api.ServiceSpec:
@@ -47,22 +46,17 @@ async def warn(client: Client, spec: api.ServiceSpec) -> None:
         print_line(f"Warning: {text}", error=True)
 
 
-async def wait_for_service(
-    client: Client,
-    options: argparse.Namespace,
-    service_id: api.ServiceId,
-    *,
-    rolled_back: bool = False,
-    stack: Sequence[api.ServiceId] = (),
+async def wait_for_services(
+    client: Client, options: argparse.Namespace, *service_ids: api.ServiceId, rolled_back: bool = False
 ) -> None:
     """If the options ask to wait, wait until the tasks run, and warn about published ports that are not open."""
     if not should_wait(options):
         return
-    await wait_for(client, options, service_deployed, service_id, stack, rolled_back=rolled_back)
-    service = await client.get_service(service_id)
-    if service.endpoint is not None and service.endpoint.ports:
-        for text in port_hints(service, (), await client.list_nodes()):
-            print_line(f"Warning: {text}", error=True)
+    async for service_id in wait_for_deployment(client, options, service_ids, rolled_back=rolled_back):
+        service = await client.get_service(service_id)
+        if service.endpoint is not None and service.endpoint.ports:
+            for text in port_hints(service, (), await client.list_nodes()):
+                print_line(f"Warning: {text}", error=True)
 
 
 async def update(options: argparse.Namespace) -> None:
@@ -92,7 +86,7 @@ async def update(options: argparse.Namespace) -> None:
         await update_spec(client, service, spec)
         await warn(client, spec)
         print(service.id)
-        await wait_for_service(client, options, service.id)
+        await wait_for_services(client, options, service.id)
 
 
 async def _choose_data_nodes(options: argparse.Namespace) -> None:
@@ -104,7 +98,7 @@ async def _choose_data_nodes(options: argparse.Namespace) -> None:
         await warn(client, service.spec)
         print(service.id)
         await wait_for(client, options, check_arrivals, service, nodes)
-        await wait_for_service(client, options, service.id, rolled_back=True)
+        await wait_for_services(client, options, service.id, rolled_back=True)
 
 
 def _refuse_other_flags(options: argparse.Namespace, *own: str) -> None:
@@ -126,8 +120,7 @@ async def scale(options: argparse.Namespace) -> None:
             print_line(f"{api.name_of(service)} scaled to {replicas(spec)}")
             if replicas(spec) > replicas(service.spec) and spec.task.container and spec.task.container.mounts:
                 await warn(client, spec)  # A replica may wait for its data.
-        for service, _ in updates:
-            await wait_for_service(client, options, service.id)
+        await wait_for_services(client, options, *(service.id for service, _ in updates))
 
 
 def replicas(spec: api.ServiceSpec) -> int:
@@ -147,4 +140,4 @@ async def rollback(options: argparse.Namespace) -> None:
         if find_written_sources(service.previous_spec.task):
             await warn(client, service.previous_spec)
         print(service.id)
-        await wait_for_service(client, options, service.id, rolled_back=True)
+        await wait_for_services(client, options, service.id, rolled_back=True)

@@ -17,7 +17,7 @@ from swarmlab.cli.connection.convergence import services_removed, wait_for
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import print_line, show
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.service.commands import replicas, wait_for_service, warn, with_files
+from swarmlab.cli.service.commands import replicas, wait_for_services, warn, with_files
 from swarmlab.cli.service.image_digests import image_in, require_digests, to_deployed_specs
 from swarmlab.cli.service.local_data import order_by_data
 from swarmlab.cli.service.ls import show_services
@@ -51,8 +51,7 @@ async def deploy(options: argparse.Namespace) -> None:
         stack = stack._replace(services=tuple(requests))
     async with connect(options) as client:
         ids = await deploy_stack(client, stack, prune=bool(options.prune), resolve=options.resolve_image)
-        for service_id in ids:
-            await wait_for_service(client, options, service_id, stack=ids)
+        await wait_for_services(client, options, *ids)
 
 
 async def deploy_stack(

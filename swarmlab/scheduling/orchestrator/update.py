@@ -306,7 +306,8 @@ class Rollout:
         if status.state not in IN_PROGRESS:
             return None
         if self.is_finished(now):
-            return RolloutDecision(with_update_completed(service, now, len(self._failures)), stops=True)
+            skipped = len(self._parked) if service.spec.global_ is not None else 0
+            return RolloutDecision(with_update_completed(service, now, len(self._failures), skipped), stops=True)
         if status.started_at is None:
             return RolloutDecision(replace(service, update_status=replace(status, started_at=now)), stops=False)
         return None
@@ -377,13 +378,18 @@ def _started(service: api.Service, now: api.Instant) -> api.Service:
     return replace(service, update_status=status)
 
 
-def with_update_completed(service: api.Service, now: api.Instant, failures: int = 0) -> api.Service:
-    """Return the service with its update or rollback marked as completed. `failures`: new tasks that have failed."""
+def with_update_completed(service: api.Service, now: api.Instant, failures: int = 0, skipped: int = 0) -> api.Service:
+    """Return the service with its update or rollback marked as completed.
+
+    `failures`: new tasks that have failed. `skipped`: nodes that are excluded from a global service.
+    """
     status = service.update_status
     assert status is not None
     state, message = api.UpdateState.COMPLETED, "update completed"
     if status.state == api.UpdateState.ROLLBACK_STARTED:
         state, message = api.UpdateState.ROLLBACK_COMPLETED, "rollback completed"
+    if skipped:
+        message += f" without {skipped} excluded node{'' if skipped == 1 else 's'}"
     if failures:
         message += f", but {failures} of its new tasks failed"
     return replace(service, update_status=replace(status, state=state, message=message, completed_at=now))

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Flags, Group, Placement, Reservation
+from swarmlab.plugin import Flags, Group, Placement, Refusals, Reservation
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity, filters
@@ -19,8 +19,10 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 _ASSIGNED = api.TaskState.ASSIGNED
 
 
-def find_excluded(group: Group, tasks: Sequence[tuple[api.Task, int]], view: SchedulerView) -> set[api.TaskId]:
-    """Return the tasks whose nodes a filter or a hard term refuses. None is added if the service has no other node."""
+def find_excluded(
+    group: Group, tasks: Sequence[tuple[api.Task, int]], view: SchedulerView
+) -> dict[api.TaskId, api.Reason]:
+    """Return {task: the filters and hard terms that refuse its node}. None is added if there is no other node."""
     if not view.needs_filters(group):
         group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))  # Filters are always called for this.
     refused, earlier, further = _find_refused(group, view), set(), set()
@@ -31,7 +33,13 @@ def find_excluded(group: Group, tasks: Sequence[tuple[api.Task, int]], view: Sch
             further.add(task.id)
     if not any(is_live(task) and task.status.state >= _ASSIGNED for task in view.snapshot.tasks_of(group.service)):
         earlier, further = set(), earlier | further  # It runs nowhere, so nothing is settled.
-    return earlier | further if further and _leaves_a_node(group, view) else earlier
+    excluded = earlier | further if further and _leaves_a_node(group, view) else earlier
+    rules, reasons = _list_rules(group, view), dict[api.TaskId, api.Reason]()
+    for task, place in tasks:
+        if task.id in excluded:
+            stored = api.Reason("plugin", task.status.err)
+            reasons[task.id] = filters.refusal_reason(rules, place) if refused[place] else stored
+    return reasons
 
 
 def is_passed_over(task: api.Task, view: SchedulerView) -> bool:
@@ -51,6 +59,9 @@ def _leaves_a_node(group: Group, view: SchedulerView) -> bool:
     return bool((allowed & ~_find_refused(group, without)).any())
 
 
+def _list_rules(group: Group, view: SchedulerView) -> list[Refusals]:
+    return [*view.read_filters(group), *affinity.hard_refusals(group, view.binding_terms(group), view.table)]
+
+
 def _find_refused(group: Group, view: SchedulerView) -> Flags:
-    refusals = *view.read_filters(group), *affinity.hard_refusals(group, view.binding_terms(group), view.table)
-    return ~filters.unmasked([each.mask for each in refusals], len(view.table))
+    return ~filters.unmasked([each.mask for each in _list_rules(group, view)], len(view.table))

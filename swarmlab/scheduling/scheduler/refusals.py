@@ -112,14 +112,16 @@ class RefusalRules(NamedTuple):
         view = self.view
         # Without its node, a task is gone soon, too.
         placed = [(task, at) for task in tasks if (at := view.nodes.index(task.node_id)) is not None]
-        refusals, excluded = view.refusals(group), find_excluded(group, placed, view) if group.service else ()
+        refusals, excluded = view.refusals(group), find_excluded(group, placed, view) if group.service else {}
         by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
         for task, place in placed:
             cause = EXCLUDED if task.id in excluded else ""
             if not cause and is_passed_over(task, view):
                 yield MissedTurn(task)
                 continue
-            by_cause.setdefault(cause, []).append((task, refusal_reason(refusals, place)))
+            by_cause.setdefault(cause, []).append(
+                (task, excluded[task.id] if cause else refusal_reason(refusals, place))
+            )
             if not cause:
                 yield from self._find_stop(task, group, place)
         for cause, pairs in by_cause.items():
