@@ -8,6 +8,10 @@ The folder of a release has files that this release wrote. They are never writte
     policy.tar.gz    three managers with a stored policy, local data and two pauses
     data.tar.gz      three managers with replicas that wait for the drained node n3, and an update under way
     volumes.tar.gz   a manager and two workers; n2 has rejoined, and replicas wait for n3, which has left
+    marks.tar.gz     a cluster of one process with a migration, a server that has exited, jobs and excluded nodes
+    optimal.tar.gz   a cluster of one process with stored parameters of `optimal`
+    outputs.tar.gz   the directories of a finished and a killed A/B test
+    cache.tar.gz     the run cache of that test
     recording        the first cluster, while `web` is scaled and a node is lost and returns
     files.tar.gz     results, traces, plugins, programs and JSON outputs; `expect/` has what the release printed
 
@@ -34,7 +38,7 @@ class Release(NamedTuple):
     commit: str
     #: Placements and planned moves in its recording.
     recorded: tuple[int, int]
-    #: Folders of results whose run is repeated. The folders `results` of v2 to v9 have the same run.
+    #: Folders of results whose run is repeated. The folders `results` of v2 to v10 have the same run.
     repeated: tuple[str, ...] = ()
     #: {service: running tasks} of its clusters.
     alone: Mapping[str, int] = {"agent": 3, "once": 0, "web": 6}
@@ -89,6 +93,7 @@ RELEASES = (
     Release("v7", "0.6.0", "6ce3937f", (4, 2), repeated=("results",)),
     Release("v8", "0.7.0", "c30f893d", (6, 2), repeated=("results",)),
     Release("v9", "0.8.0", "8304cb52", (2, 0), repeated=("results",), counts_early_samples=False),
+    Release("v10", "0.9.0", "8f21e8cf", (3, 0), repeated=("results",), counts_early_samples=False),
 )
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from command_line import SWARMLAB, run_command
 from compat.releases import RELEASES, Release, find_lost_fields, for_each_release, list_fields
+from fleet.earlier_release import unpack_release
 from waiting import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.live
@@ -265,3 +266,88 @@ def test_a_host_that_has_left_gets_its_replicas_back(release, tmp_path):
         assert joined.code == 0, joined
         wait_until(lambda: len(find_nodes()) == len(waiting), find_nodes, pause=0.2)
         assert before.isdisjoint(find_nodes())
+
+
+@contextmanager
+def run_local(folder: Path, *flags: str) -> Iterator[Path]:
+    """Run an unpacked cluster of one process, and yield its socket."""
+    socket = folder / "s"
+    with run_processes(folder, ["--workers=3", "--metrics=off", f"--socket={socket}", LOCAL_ADDRESS, *flags]):
+        wait_until(lambda: read(socket, "node", "ls"), (folder / "log").read_text, pause=0.2)
+        yield socket
+
+
+def run_commands(socket: Path, *commands: str) -> None:
+    for command in commands:
+        found = run_command(command.split(), socket)
+        assert found.code == 0, found
+
+
+@one_local_cluster
+@for_each_release("expect/optimal-strategy.json")
+def test_optimal_keeps_its_stored_parameters(release, tmp_path):
+    release.unpack(tmp_path, "optimal")
+    (stored,) = release.read_json("expect/optimal-strategy.json")
+    with run_local(tmp_path, "--executor=sim", "--state-dir=optimal") as socket:
+        run_commands(socket, "service scale --wait mixed_small-1=2")
+        (shown,) = read(socket, "strategy", "show")
+        assert (shown["name"], shown["parameters"]) == (stored["name"], stored["parameters"])
+
+
+def unpack_marks(release: Release, folder: Path) -> list[str]:
+    """Unpack the cluster with one-shot tasks and excluded nodes, and return its flags."""
+    release.unpack(folder, "marks")
+    (folder / "quiet.py").write_text(release.read_text("stack/quiet.py"))
+    return ["--strategy=rebalance", "--executor=process", "--plugin=./quiet.py", "--state-dir=marks"]
+
+
+@one_local_cluster
+@for_each_release("expect/marks-tasks.json")
+def test_ended_tasks_stay_ended_and_excluded_nodes_stay_excluded(release, tmp_path):
+    stored = {task["id"] for task in release.read_json("expect/marks-tasks.json")}
+    with run_local(tmp_path, *unpack_marks(release, tmp_path)) as socket:
+        wait_for_tasks(socket, {"ops_db": 1, "ops_agent": 2, "ops_guard": 1})
+        assert to_specs(inspect_all(socket, "service")) == to_specs(release.read_json("expect/marks-service.json"))
+        ended = read(socket, "service", "ps", "ops_backup", "ops_import", "ops_migrate", "ops_server")
+        assert ended
+        assert {task["id"] for task in ended} <= stored
+        pending = read(socket, "service", "ps", "--filter=state=pending", "ops_agent")
+        assert [(task["node"], task["status"]["cause"]["code"]) for task in pending] == [("w3", "excluded")]
+        run_commands(socket, "service update --wait --force ops_backup", "node update --label-rm=quiet w3")
+
+        def list_running():
+            return read(socket, "service", "ps", "--filter=state=running", "ops_agent")
+
+        wait_until(lambda: len(list_running()) == 3, list_running, pause=0.2)
+
+
+@one_local_cluster
+@for_each_release("expect/marks-tasks.json")
+def test_a_later_leader_ends_the_updates_that_the_release_has_begun(release, tmp_path, monkeypatch):
+    """Exit code 0 completes the migration and pauses the server. An excluded node does not block the agent."""
+    wanted = {"ops_migrate": "completed", "ops_server": "paused", "ops_agent": "completed"}
+    flags, held = unpack_marks(release, tmp_path), "--constraint-add=node.labels.go==yes"
+
+    def read_states():
+        return {
+            name: read(socket, "service", "inspect", name)[0].get("update_status", {}).get("state") for name in wanted
+        }
+
+    with monkeypatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(unpack_release(release.commit, tmp_path)))
+        with run_local(tmp_path, *flags) as socket:
+            wait_for_tasks(socket, {"ops_agent": 2})
+            run_commands(
+                socket,
+                # A new leader finds the slots of an update by their older tasks.
+                "swarm update --task-history-limit=5",
+                f"service update {held} --env-add=CODE=0 --update-monitor=40s ops_migrate",
+                f"service update {held} --env-add=TIME=0.1 --update-monitor=1h --update-failure-action=pause ops_server",
+                # The tasks end with the cluster, which must not pause this update.
+                "service update --force --update-delay=10s --update-failure-action=continue ops_agent",
+            )
+            wait_until(lambda: set(read_states().values()) == {"updating"}, read_states, pause=0.2)
+    with run_local(tmp_path, *flags) as socket:
+        wait_for_tasks(socket, {"ops_agent": 2})
+        run_commands(socket, "node update --label-add=go=yes w1")
+        wait_until(lambda: read_states() == wanted, read_states, pause=0.5)

@@ -206,3 +206,17 @@ def test_the_decision_log_keeps_its_fields(tmp_path):
     present = list_event_fields(log.read_text())
     for release in RELEASES:
         assert list_event_fields(release.read_text("expect/rejoin-7.log")) - present == set(), release.name
+
+
+@for_each_release("notes/codes.py")
+def test_the_notes_of_a_trace_and_a_result_keep_their_codes(release, unpacked, capsys):
+    runpy.run_path("notes/codes.py")
+    assert capsys.readouterr().out == release.read_text("notes/expected.txt")
+
+
+@for_each_release("experiment/runs.py")
+def test_the_runs_of_a_finished_and_a_killed_test_are_read(release, unpacked, monkeypatch, capsys):
+    release.unpack(Path(), "outputs")
+    monkeypatch.setattr("sys.argv", ["runs.py", "finished", "killed"])
+    runpy.run_path("experiment/runs.py")
+    assert capsys.readouterr().out == release.read_text("experiment/expected.txt")

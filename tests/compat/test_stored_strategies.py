@@ -1,6 +1,9 @@
 """The strategy files that earlier releases wrote still run. The commands start a process for each."""
 
+import csv
 import json
+import os
+import re
 import shlex
 import subprocess
 import sys
@@ -8,6 +11,13 @@ import sys
 import pytest
 from command_line import SWARMLAB, run_command
 from compat.releases import find_lost_fields, for_each_file, for_each_release, list_fields
+from fleet.earlier_release import unpack_release
+
+#: The A/B test of outputs.tar.gz and cache.tar.gz. Of the three runs of a seed, the two built-in ones are cached.
+STORED_TEST = shlex.split(
+    "ab --all-seeds --jobs 1 --workload poisson:rate=1/s,span=30s --cluster 3x16cpu/64GiB --skip-estimates "
+    "--candidate binpack --candidate ./roomy.py:Roomy -o json"
+)
 
 
 @for_each_file("policy.py")
@@ -52,3 +62,66 @@ def test_a_study_keeps_its_verdict_fields_and_files(release, tmp_path):
     assert (report["verdict"], report["seeds"]) == (stored["verdict"], stored["seeds"])
     assert list_fields(stored["comparisons"]) <= list_fields(report["comparisons"])
     assert set(release.read_text("study/paper.txt").split()) <= {path.name for path in (folder / "paper").iterdir()}
+
+
+@pytest.mark.slow
+@for_each_release("recording-optimal")
+def test_a_recording_of_optimal_is_replayed_with_the_same_decisions(release, tmp_path):
+    release.unpack(tmp_path)
+    found = json.loads(run_command(["replay", str(tmp_path / "recording-optimal"), "-o", "json"]).out)
+    stored = release.read_json("expect/optimal-replay.json")
+    for field in ("strategy", "placements", "same", "whole"):
+        assert found[field] == stored[field]
+
+
+@pytest.mark.slow
+@for_each_release("formulas/priced.py")
+def test_a_pure_filter_and_score_choose_the_same_nodes(release, tmp_path):
+    release.unpack(tmp_path)
+    folder = tmp_path / "formulas"
+    command = ["ab", "--candidate-plugin=./priced.py", "--workload=tasks.csv", "--cluster=4x16cpu/64GiB", "--seeds=2"]
+    command += ["--jobs=1", "--skip-estimates", "--no-cache", "--report-only", "--output=priced"]
+    subprocess.check_output([*SWARMLAB, *command], cwd=folder)
+    *_, run = csv.DictReader((folder / "priced/runs.csv").read_text().splitlines())
+    placements = csv.DictReader((folder / "priced" / run["folder"] / "placements.csv").read_text().splitlines())
+    assert " ".join(row["node"][-1] for row in placements) == release.read_text("formulas/expected.txt").splitlines()[0]
+
+
+def run_stored_test(folder, *flags, seeds=4, program=""):
+    """Return the number of reused runs, and the results. `program` is the directory of a release."""
+    environment = os.environ | {"XDG_CACHE_HOME": str(folder / "cache"), "PYTHONPATH": str(program)}
+    environment.pop("SWARMLAB_CACHE_SIZE", None)
+    ended = subprocess.run(
+        [*SWARMLAB, *STORED_TEST, f"--seeds={seeds}", *flags],
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+    )
+    assert ended.stdout, ended.stderr
+    report, reused = json.loads(ended.stdout), re.search(r"Reused (\d+)", ended.stderr)
+    runs = {(run["arm"], run["seed"]): run["metrics"]["packing"] for run in report["runs"]}
+    return int(reused[1]) if reused else 0, (report["verdict"], runs)
+
+
+@pytest.mark.slow
+@for_each_release("experiment/roomy.py")
+def test_stored_runs_change_no_result(release, tmp_path):
+    release.unpack(tmp_path)
+    folder = tmp_path / "experiment"
+    release.unpack(folder, "outputs")
+    release.unpack(folder, "cache")
+    fresh = run_stored_test(folder, "--no-cache")
+    assert run_stored_test(folder) == fresh
+    assert run_stored_test(folder, "--no-cache", "--resume", "--output=killed") == fresh
+
+
+@pytest.mark.slow
+@for_each_release("experiment/roomy.py")
+def test_two_versions_with_one_cache_reuse_only_their_own_runs(release, tmp_path):
+    release.unpack(tmp_path)
+    folder, earlier = tmp_path / "experiment", unpack_release(release.commit, tmp_path)
+    assert run_stored_test(folder, seeds=2, program=earlier)[0] == 0
+    assert run_stored_test(folder)[0] == 0
+    assert run_stored_test(folder, program=earlier)[0] == 4
+    assert run_stored_test(folder)[0] == 8

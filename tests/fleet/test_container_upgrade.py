@@ -57,7 +57,15 @@ def replace_files(release, host):
 
 @pytest.mark.parametrize(
     ("commit", "managers"),
-    [("e66017d7", 1), ("65868993", 3), ("93b44606", 3), ("6ce3937f", 3), ("c30f893d", 3), ("8304cb52", 3)],
+    [
+        ("e66017d7", 1),
+        ("65868993", 3),
+        ("93b44606", 3),
+        ("6ce3937f", 3),
+        ("c30f893d", 3),
+        ("8304cb52", 3),
+        ("8f21e8cf", 3),
+    ],
 )
 def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, managers):
     (stack := tmp_path / "stack.yml").write_text(STACK)

@@ -10,6 +10,7 @@ import pytest
 from board_files import GRAFANA
 from board_reader import COMPOSE_FILE, OpenBoard, Prometheus, compose_prometheus, needs_prometheus
 from command_line import run_command
+from compat.releases import Release, for_each_file
 from msgspec.structs import replace
 
 from swarmlab.cli.laboratory import grafana_folder
@@ -430,3 +431,20 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
         assert (home.number("Node CPU utilization"), home.number("Service CPU usage")) == (1.25, 5)
         assert [*home.colours("Node CPU utilization").values()] == ["red"]
         assert [*home.colours("Reserved CPU of each node").values()] == ["#1a5fa8"]
+
+
+@needs_prometheus
+@for_each_file("grafana/kept-*.om")
+def test_the_stored_run_of_a_release_is_shown_beside_a_new_one(tmp_path: Path, release: Release, name: str) -> None:
+    stored = release.read_text(name)
+    Path("grafana/runs").mkdir(parents=True)
+    Path("grafana/runs", Path(name).name).write_text(stored)
+    store("sim", "run", "-q", "--strategy=spread", *SMALL)
+    start, end = (float(re.findall(rf"_{side}_timestamp_seconds{{.*}} (\S+)", stored)[0]) for side in ("start", "end"))
+    run = re.findall(r'run="([^"]*)"', stored)[0]
+    with compose_prometheus(tmp_path) as server:
+        server.wait_for(f'{{run="{run}"}}', time=end)
+        board = OpenBoard(server, "compare", start, end, run=run)
+        assert board.colours("Verdict").keys() == set(re.findall(r'part="headline",text="([^"]*)"', stored))
+        assert {one.labels["cell"] for one in board.series("Results")} == set(re.findall(r'cell="([^"]*)"', stored))
+        assert board.empty_panels() == set()

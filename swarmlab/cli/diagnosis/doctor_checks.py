@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import DISK_LABEL
+from swarmlab.api.quantities import natural_sort_key
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.node.policy_warnings import REMEDY, describe_difference
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
@@ -224,7 +225,7 @@ def _versions(facts: ClusterFacts) -> CheckResult:
         engine = node.description.engine if node.description is not None else None
         if engine is not None and engine.engine_version:
             found[engine.engine_version].append(api.name_of(node) or node.id)
-    text = "; ".join(f"{version} on {some_names(names)}" for version, names in sorted(found.items()))
+    text = "; ".join(f"{version} on {some_names(found[version])}" for version in sorted(found, key=natural_sort_key))
     if len(found) < 2:
         return f"engines: {text or 'no version reported'}"
     remedy = "not urgent: different versions work together; update them at a convenient time"

@@ -255,3 +255,12 @@ def test_a_slow_shipped_strategy_has_another_remedy_than_that_of_a_user() -> Non
     assert ["strategy set" in remedy for remedy in remedies] == [True, False]
     assert ["plugin reload fgd" in remedy for remedy in remedies] == [False, True]
     assert "'swarmlab plugin check /home/me/mine.py'" in remedies[1]
+
+
+def test_versions_are_listed_in_numeric_order() -> None:
+    nodes = tuple(
+        Node(id=name, description=NodeDescription(engine=EngineDescription(engine_version=version)))
+        for name, version in (("w1", "28.10.0"), ("w2", "28.9.0"))
+    )
+    (found,) = [one for one in run_checks(ClusterFacts(now=NOW, nodes=nodes)) if one.check == "versions"]
+    assert found.text.endswith("28.9.0 on w2; 28.10.0 on w1")
