@@ -16,6 +16,7 @@ from pathlib import Path
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
 from interop.kubernetes_search import watchdog
+from kubernetes_builders import is_ready
 from kubernetes_plane import GATE, MANIFEST, KubernetesPlane, deployment, node
 from waiting import wait_until
 
@@ -56,10 +57,13 @@ def _count_when_quiet(plane: KubernetesPlane) -> Counter:
     return Counter(before.values())
 
 
-def _compare(plane: KubernetesPlane) -> str:
+def _compare(plane: KubernetesPlane, *flags: str) -> str:
     environment, export = plane.environment(), plane.directory / "cluster.json"
+    wait_until(lambda: all(map(is_ready, plane.list("pods"))), lambda: "a pod is not ready")
     export.write_bytes(subprocess.check_output(shlex.split(_EXPORT), env=environment))
-    report = swarmlab(environment, "ab", f"--workload={export}", "--candidate=rebalance", "--seeds=6", "--jobs=1")
+    report = swarmlab(
+        environment, "ab", f"--workload={export}", "--candidate=rebalance", "--seeds=6", "--jobs=1", *flags
+    )
     assert "verdict: better" in report, report
     return report
 
@@ -75,13 +79,13 @@ def _paste(plane: KubernetesPlane, report: str, environment: dict, *, undo: bool
     return done.stdout + done.stderr
 
 
-def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dict]) -> int:
+def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dict], *flags: str) -> int:
     """Return the largest error of the prediction."""
     plane.create(*nodes, *apps)
     plane.wait_for_pods(sum(app["spec"]["replicas"] for app in apps))
     returned = nodes[-1]["metadata"]["name"]
     set_cordon(plane, returned, False)
-    report = _compare(plane)
+    report = _compare(plane, *flags)
     predicted = {name: int(count) for name, count in re.findall(r"(n\d) (\d+)", re.search("at the end: .*", report)[0])}
     with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])) as attach:
         _paste(plane, report, attach.environment)
@@ -95,8 +99,9 @@ def the_prediction_comes_true(plane: KubernetesPlane) -> None:
     clusters = {seed: draw_cluster(int(seed)) for seed in os.environ.get("PREDICTION_SEEDS", "3").split()}
     errors = {}
     for seed, cluster in clusters.items():
-        errors[seed] = _follow_the_report(plane, *cluster)
-        plane.empty()
+        for allowed in ("", "one-replica"):
+            errors[seed, allowed] = _follow_the_report(plane, *cluster, f"--candidate-set=rebalancer.allow={allowed}")
+            plane.empty()
     assert max(errors.values()) <= 1, errors
 
 
@@ -159,4 +164,31 @@ def pods_start_after_attach_is_killed(plane: KubernetesPlane) -> None:
     print("  after the undo steps, no gate or object of swarmlab is left")
 
 
-CHAPTERS = (no_gate_is_added_without_a_ready_watchdog, pods_start_after_attach_is_killed, the_prediction_comes_true)
+def protected_pods_survive_the_rollouts_and_their_undo(plane: KubernetesPlane) -> None:
+    def list_pods() -> set[tuple[str, str]]:
+        own = [pod["metadata"] for pod in plane.list("pods") if pod["metadata"]["namespace"] == "default"]
+        return {(each["labels"]["app"], each["name"]) for each in own}
+
+    allowed = deployment("wiki", labels={"swarmlab.rebalance.allow": "one-replica"})
+    apps = deployment("web", 4), deployment("db"), deployment("queue", 2), allowed
+    plane.create(node("n1"), node("n2", unschedulable=True), *apps)
+    plane.wait_for_pods(8)
+    before = list_pods()
+    plane.kubectl("annotate", "pod", dict(before)["queue"], "karpenter.sh/do-not-disrupt=true")
+    set_cordon(plane, "n2", False)
+    report = _compare(plane)
+    with AttachProcess(plane, "--auto") as attach:
+        _paste(plane, report, attach.environment)
+    _paste(plane, report, plane.environment(), undo=True)
+    plane.wait_for_pods(8)
+    _check_nothing_is_left(plane)
+    assert sorted(app for app, _ in before & list_pods()) == ["db", "queue", "queue"]
+    print("  the single replica without permission, and the Deployment with a protected pod, keep their pods")
+
+
+CHAPTERS = (
+    no_gate_is_added_without_a_ready_watchdog,
+    pods_start_after_attach_is_killed,
+    protected_pods_survive_the_rollouts_and_their_undo,
+    the_prediction_comes_true,
+)

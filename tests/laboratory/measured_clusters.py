@@ -3,6 +3,9 @@
 import json
 from pathlib import Path
 
+from swarmlab.laboratory.experiment.platforms.rollout_plan import plan_rollouts
+from swarmlab.laboratory.traces.sources import open_trace
+
 T0, MIB = 1772442000, 1 << 20
 HEADER = "NAME   CPU %   MEM USAGE / LIMIT\n"
 
@@ -47,6 +50,11 @@ def to_pod(name, node, owner="web-5d8f7c9b6", **requests):
         "spec": {"nodeName": node, "containers": [container]},
         "status": {"phase": "Running" if node else "Pending"},
     }
+
+
+def list_rollouts(workload="app.json"):
+    """Return the Deployments that get the gate if single replicas may move."""
+    return list(plan_rollouts(open_trace(workload), {"allow": "one-replica"}).rollouts)
 
 
 def write_inventory(file, *objects):

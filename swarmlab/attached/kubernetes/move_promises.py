@@ -44,6 +44,7 @@ _NO_GATE = (
     "its pods are created without the scheduling gate, so a new one could not be sent to a node; to opt in, add "
     f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment, {AFTER_WATCHDOG}"
 )
+_GATE_LOSES_DATA = f"{_NO_GATE}; that replaces its only replica, and discards the data in its container"
 _GATE_CAUSES_DOWNTIME = (
     "its pods are created without the scheduling gate, and adding it would cause downtime, since a rollout of its "
     "Deployment stops all pods (strategy Recreate, or maxUnavailable >= replicas)"
@@ -119,8 +120,10 @@ def make_promise(
         is_system = is_system_component(pod.namespace, replica_set.spec.template.spec.priority_class_name)
         if is_system or deployment.metadata.owner_references:
             why = _STAYS_OUT
+        elif deployment.stops_all_pods:
+            why = _GATE_CAUSES_DOWNTIME
         else:
-            why = _GATE_CAUSES_DOWNTIME if deployment.stops_all_pods else _NO_GATE
+            why = _GATE_LOSES_DATA if deployment.spec.replicas == 1 else _NO_GATE
         return replace(_COMMON, objection=why, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):

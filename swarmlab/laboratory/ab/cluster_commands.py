@@ -16,7 +16,6 @@ from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
 from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, WATCHDOG
 from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUSTER, ClusterCommands
 from swarmlab.laboratory.ab.gate_commands import UNDO, write_opt_in, write_opt_out
-from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.platforms.profiles import (
     DOCKER,
     KUBE,
@@ -25,9 +24,9 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
     find_source,
     places_as,
 )
+from swarmlab.laboratory.experiment.platforms.rollout_plan import WHY_NO_GATE, RolloutPlan, plan_rollouts
 from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Arm, Run
-from swarmlab.laboratory.traces.pod_lifecycle import WHY_NO_GATE, read_lifecycle
 from swarmlab.laboratory.traces.trace import Trace, is_global, join_names
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.hosting.hook_implementations import check_power_plugins, check_simulation_plugins
@@ -50,7 +49,8 @@ _OPT_IN = (
     "pending whenever attach is down: "
     "'swarmlab demo examples && kubectl apply -f examples/kubernetes/swarmlab.yml && kubectl rollout status "
     f"-n swarmlab deployment/{WATCHDOG}'. Once that succeeds, add 'schedulingGates: [{{name: {GATE}}}]' to their "
-    "templates, which starts a rollout. Skip system components, and workloads that an operator owns. With the "
+    "templates, which starts a rollout. That discards the data in their containers, so skip a single replica with "
+    "such data. Skip system components, and workloads that an operator owns. With the "
     "strategy Recreate, or maxUnavailable >= replicas, that rollout causes downtime. To undo it, see "
     "'Uninstall' in 'swarmlab help kubernetes'."
 )
@@ -62,9 +62,14 @@ _ROLLOUTS = (
     "Remove admission webhooks and operators from the list, and save the commands. Paste the block into a second "
     "terminal while attach runs. If the watchdog is missing, it installs that, with cluster-wide RBAC rules; "
     "the watchdog opens gates while attach is down. Then it adds the scheduling gate to these Deployments, and so "
-    "replaces their pods once. Keep their order: a single replica stays where its rollout puts it. After a failed "
+    "replaces their pods once. Keep their order, on which the prediction depends. After a failed "
     "rollout, moves stay paused until you repeat the block. To undo it, stop attach, and type "
     f"{UNDO}: it removes these gates and their revisions, and then the namespace swarmlab and its other objects."
+)
+_LOSES_DATA = (
+    f"With {ONE_REPLICA}, the rollout, each move and the undo replace the only pod of {{}}. That pod loses the data in "
+    "its container, and briefly runs twice. Label the pod of a database without a volume swarmlab.rebalance=never, "
+    "and repeat the export and this test."
 )
 _NO_DEPLOYMENTS = (
     "The export lacks Deployments, so the prediction assumes that all have yet to opt in, and can do so safely. For "
@@ -94,12 +99,10 @@ class WorkloadOrigin(NamedTuple):
     lacks_default_spread: bool
     #: The volumes and folders that replicas have on their nodes, if machines fail.
     local_data: tuple[str, ...]
-    #: NAMESPACE/NAME of the running Deployments that have to opt in, in the order of their rollouts.
-    opt_ins: tuple[str, ...] = ()
+    #: The workload, for the rollouts of its Deployments.
+    trace: Trace | None = None
     #: The images of a swarm whose volumes could not be looked up.
     unread_images: tuple[str, ...] = ()
-    #: The running workloads that should not opt in.
-    staying_out: tuple[str, ...] = ()
     #: Whether an export has pods without their Deployments, which say whether a rollout is needed and safe.
     lacks_deployments: bool = False
 
@@ -128,8 +131,7 @@ def find_origin(trace: Trace, platform: str = "") -> WorkloadOrigin:
         has_usage=trace.usage is not None,
         lacks_default_spread=KUBERNETES in clusters and _lacks_default_spread(trace),
         local_data=tuple(_list_local_data(trace)),
-        staying_out=tuple(kind.name for kind in trace.kinds if read_lifecycle(kind.labels).stays_out),
-        opt_ins=tuple(list_opt_ins(trace)),
+        trace=trace,
         lacks_deployments=bool(trace.about.get("lacks_deployments")),
         unread_images=tuple(trace.about.get("unread_images", ())),
     )
@@ -171,6 +173,7 @@ def write_commands(
     except api.PluginError as error:
         why = f"No cluster can run {arm.label}: {error}."
         return [ClusterCommands(arm=arm.label, cluster=cluster, needs=(why,)) for cluster in origin.clusters]
+    plan = RolloutPlan({}, [], {}) if origin.trace is None else plan_rollouts(origin.trace, live.settings)
     found = []
     for cluster in origin.clusters:
         if cluster == OWN_CLUSTER:
@@ -181,7 +184,7 @@ def write_commands(
             if live.places and live.is_predicted:
                 needs.append(f"There, {arm.label} also places new tasks; --platform {SWARMLAB.name} predicts that.")
         elif cluster == KUBERNETES:
-            commands, needs = _write_for_kubernetes(arm, live, origin)
+            commands, needs = _write_for_kubernetes(arm, live, origin, plan)
         else:
             commands, needs = _write_for_docker(arm, live, has_moved=has_moved)
         if commands and arm.cluster:
@@ -190,9 +193,9 @@ def write_commands(
         if lines and cluster == DOCKER_SWARM and origin.unread_images:
             lines = (*(shlex.join(["docker", "pull", image]) for image in origin.unread_images), *lines)
             needs.insert(0, _PULLS)
-        if lines and cluster == KUBERNETES and origin.opt_ins and not origin.lacks_deployments:
-            lines += write_opt_in(origin.opt_ins, pauses=live.mode == AUTO)
-            lines += write_opt_out(origin.opt_ins)
+        if lines and cluster == KUBERNETES and plan.rollouts and not origin.lacks_deployments:
+            lines += write_opt_in(list(plan.rollouts), pauses=live.mode == AUTO)
+            lines += write_opt_out(list(plan.rollouts))
         found.append(ClusterCommands(arm=arm.label, cluster=cluster, commands=lines, needs=tuple(needs)))
     return found
 
@@ -273,7 +276,9 @@ def _write_for_docker(arm: Arm, live: _LiveArm, *, has_moved: bool) -> tuple[lis
     return commands, [*needs, _DOCKER_KEEPS]
 
 
-def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> tuple[list[list[str]], list[str]]:
+def _write_for_kubernetes(
+    arm: Arm, live: _LiveArm, origin: WorkloadOrigin, plan: RolloutPlan
+) -> tuple[list[list[str]], list[str]]:
     if not (live.places or live.settings or live.mode == AUTO):
         return [], [f"kube-scheduler already places pods as {arm.label} does."]
     commands, needs = _write_attach(["--kube", *(["--no-default-spread"] if origin.lacks_default_spread else [])], live)
@@ -284,10 +289,13 @@ def _write_for_kubernetes(arm: Arm, live: _LiveArm, origin: WorkloadOrigin) -> t
             f"Kubernetes may not deliver this result; --platform {KUBE.name} --baseline {KUBE.baseline} predicts the "
             "gain over kube-scheduler."
         )
-    if origin.staying_out:
-        needs.append(f"Do not opt in {join_names(origin.staying_out)}: {WHY_NO_GATE}.")
+    if protected := plan.staying_out.keys() - plan.kept_singles:
+        needs.append(f"Do not opt in {join_names(sorted(protected))}: {WHY_NO_GATE}.")
+    needs += [f"{note}." for note in plan.describe_kept_singles()]
+    if plan.replaced_singles:
+        needs.append(_LOSES_DATA.format(", ".join(plan.replaced_singles)))
     rollouts = _NO_DEPLOYMENTS if origin.lacks_deployments else _ROLLOUTS
-    return commands, [*needs, rollouts if origin.opt_ins else _OPT_IN]
+    return commands, [*needs, rollouts if plan.rollouts else _OPT_IN]
 
 
 def _write_attach(target: list[str], live: _LiveArm) -> tuple[list[list[str]], list[str]]:

@@ -106,7 +106,7 @@ def check_shared_settings(arms: Sequence[LoadedArm], common: Mapping[str, str], 
     shared = common if len(idle) < len(arms) else {}
     for one in idle:
         unused = [key for key, text in one.settings.items() if shared.get(SETTING_PREFIX + key) != text]
-        refuse_unused_settings(unused, one.arm.strategy, map(to_first_instance, workloads))
+        refuse_unused_settings(unused, one.arm.strategy, list(map(to_first_instance, workloads)))
 
 
 def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, str]) -> Arm:

@@ -1,16 +1,19 @@
 """Settings of the rebalancer among the parameters of a run, as `--set rebalancer.KEY=VALUE` gives them."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
-from swarmlab.laboratory.traces.sources import is_scenario
+from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
+from swarmlab.laboratory.traces.sources import is_scenario, may_have_platform, open_trace
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.hook_implementations import hooks_of
 
 #: Hooks that change no placement, and no job.
 _NOT_PLACING = frozenset({"swarmlab_add_options", "swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})
+#: Settings that also select the Deployments of the opt-in rollouts.
+_FOR_ROLLOUTS = frozenset({"allow", "shared", "only-labelled"})
 
 
 def can_move(host: Host, settings: Mapping[str, str]) -> bool:
@@ -35,14 +38,24 @@ def list_placing_plugins(host: Host) -> list[str]:
     return [name for name, plugin in host.hooks.plugins.items() if {*hooks_of(plugin)} - _NOT_PLACING]
 
 
-def refuse_unused_settings(settings: Iterable[str], arm: str, workloads: Iterable[str]) -> None:
-    """Raise InvalidSpec for the settings of an arm that moves no tasks, unless a scenario operates the rebalancer."""
-    key = min(settings, default=None)
+def refuse_unused_settings(settings: Iterable[str], arm: str, workloads: Collection[str]) -> None:
+    """Raise InvalidSpec for the settings of an arm that moves no tasks, unless a scenario or a rollout reads them."""
+    unused = set(settings)
+    if unused & _FOR_ROLLOUTS and any(map(_has_rollouts, workloads)):
+        unused -= _FOR_ROLLOUTS
+    key = min(unused, default=None)
     if key is not None and not any(map(_operates_rebalancer, workloads)):
         raise api.InvalidSpec(
             f"{SETTING_PREFIX}{key} has no effect, since {arm} moves no tasks, wanted: a strategy that does, "
             "--rebalance NAME, or a plugin with the hook swarmlab_rebalance"
         )
+
+
+def _has_rollouts(workload: str) -> bool:
+    if is_scenario(workload) or not may_have_platform(workload):
+        return False
+    trace = open_trace(workload.partition("|")[0].strip())  # Its transforms may need the cluster.
+    return any(read_lifecycle(kind.labels).opt_in for kind in trace.kinds)
 
 
 def _operates_rebalancer(workload: str) -> bool:

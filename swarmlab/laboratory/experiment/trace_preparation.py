@@ -1,12 +1,13 @@
 """Prepares a trace for its run: binds it to its machines, and finds what starts, what never can, and when it ends."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.framework.component import derived_rng
 from swarmlab.laboratory.experiment.platforms.profiles import PlatformProfile, choose_profile, places_as
 from swarmlab.laboratory.experiment.players.admission import find_rejected
@@ -83,10 +84,18 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
 def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
     """Find the tasks that run at the start, that arrive, and that can never start."""
     profile = choose_profile(run.platform, trace)
-    if profile.has_pods:
-        from swarmlab.laboratory.experiment.platforms.pods import with_pod_rules  # Most runs can save this import.
+    rollouts: Mapping[str, Sequence[str]] = {}
+    if profile.has_pods:  # Most runs can save these imports.
+        from swarmlab.laboratory.experiment.platforms.pods import with_pod_rules
 
-        trace = with_pod_rules(trace, needs_opt_in=bool(trace.start) and run.placer == "opt-in")
+        staying_out = {}
+        if trace.start and run.placer == "opt-in":
+            from swarmlab.laboratory.experiment.platforms.rollout_plan import plan_rollouts
+
+            plan = plan_rollouts(trace, find_settings(run.parameters, host))
+            rollouts, staying_out = plan.rollouts, plan.staying_out
+            notes = [*notes, *to_notes(NoteCode.ROLLOUT, plan.describe_kept_singles())]
+        trace = with_pod_rules(trace, staying_out)
     specs = [task_spec(kind) for kind in trace.kinds]
     is_real = run.placer and trace.start is not None and trace.start.has_machines
     nodes = _to_nodes(trace.machines, trace.events, None if is_real else run.decision_seed)
@@ -123,7 +132,7 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     notes = [*notes, *to_notes(NoteCode.RUN, texts)]
     return PreparedTrace(
         trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes, profile
-    )
+    )._replace(rollouts=rollouts)
 
 
 def _with_settling(

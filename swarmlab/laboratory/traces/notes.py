@@ -20,6 +20,8 @@ class NoteCode(StrEnum):
     START = auto()
     DISPLACED = auto()
     END = auto()
+    # Deployments that the opt-in rollouts skip.
+    ROLLOUT = auto()
     # Likely bugs in a plugin: any; a hook whose results had no effect; a name that never existed.
     PLUGIN = auto()
     IDLE_HOOK = auto()
@@ -58,6 +60,7 @@ ABOUT_MOVES = (NoteCode.MOVE_LIMIT, NoteCode.MOVE_OBSTACLE, NoteCode.STANDSTILL)
 _RANKS: dict[str, NoteRank] = {
     NoteCode.START: NoteRank.PLACEMENT,
     NoteCode.END: NoteRank.PLACEMENT,
+    NoteCode.ROLLOUT: NoteRank.PLACEMENT,
     NoteCode.UNMODELED_INPUT: NoteRank.UNMODELED,
     NoteCode.UNMODELED_BY_QUEUE: NoteRank.UNMODELED,
     NoteCode.USUAL_INPUT: NoteRank.ROUTINE,

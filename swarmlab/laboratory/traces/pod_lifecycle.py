@@ -12,8 +12,6 @@ from swarmlab.laboratory.traces.trace import TaskKind
 _LABEL = "swarmlab.kube.lifecycle"
 #: Source: the admission plugin DefaultTolerationSeconds.
 DEFAULT_TOLERATION_SECONDS = 300
-#: The causes of `PodLifecycle.stays_out`.
-WHY_NO_GATE = "a rollout may lose data or cause downtime, is paused, or is up to the system or an operator"
 
 
 class PodLifecycle(KubernetesValue, frozen=True, kw_only=True):
@@ -27,9 +25,13 @@ class PodLifecycle(KubernetesValue, frozen=True, kw_only=True):
     protection: str = ""
     #: {claim that several pods mount: "ReadWriteOnce" or "ReadWriteOncePod"}
     claims: Mapping[str, str] = {}
-    #: NAMESPACE/NAME of its Deployment, if that runs without the scheduling gate and should get it.
+    #: NAMESPACE/NAME of its Deployment, if that runs without the scheduling gate, and the user can roll it out.
     opt_in: str = ""
-    #: It runs without the gate, and should not get it.
+    #: The pods of that Deployment in the export, whatever transforms add. Tables from before 0.10.0 have 0.
+    replicas: int = 0
+    #: Whether any of these has a mount. A CSV table keeps this label, but not the mounts.
+    has_mounts: bool = False
+    #: It runs without the gate, and gets it under no setting of the rebalancer. `plan_rollouts` decides the others.
     stays_out: bool = False
 
 

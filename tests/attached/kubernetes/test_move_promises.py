@@ -5,7 +5,7 @@ import pytest
 from attached.kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
 from attached.kubernetes.move_cases import LONG, budget, select_hash, uneven
 from attached.kubernetes.move_harness import PATHS, MoveHarness
-from kubernetes_builders import node, pod
+from kubernetes_builders import deployment, node, pod
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab import api
@@ -25,6 +25,13 @@ def why_staying(harness: MoveHarness, **order: object) -> str:
     plan = harness.plan(**order)
     assert not plan.moves
     return "; ".join(each.reason for each in plan.kept)
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_the_advice_to_opt_in_names_the_risk_for_a_single_replica(replicas):
+    others = (deployment(f"db{number}", replicas) for number in range(3))
+    why = why_staying(uneven(*others, gated=False))
+    assert ("discards the data in its container" in why) == (replicas == 1), why
 
 
 def mounting(volume: Json, *, read_only: bool = False) -> Json:

@@ -6,11 +6,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 from kubernetes_builders import deployment
-from laboratory.measured_clusters import to_node, to_pod, write_inventory
+from laboratory.measured_clusters import list_rollouts, to_node, to_pod, write_inventory
 
 from swarmlab import api
 from swarmlab.laboratory.ab.advice import _describe_standstill
-from swarmlab.laboratory.experiment.platforms.opt_in import list_opt_ins
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
@@ -158,6 +157,12 @@ def test_no_remedy_is_suggested_for_tasks_that_do_not_fit():
         ("pod.spec.priority", 2_000_000_000, False),
         ("pod.spec.schedulerName", "swarmlab", False),
         ("pod.metadata.annotations", {"swarmlab.rebalance": "never"}, False),
+        ("pod.spec.nodeName", "", False),
+        ("pod.status.conditions", [{"type": "Ready", "status": "False"}], False),
+        ("pod.status.conditions", [{"type": "Ready", "status": "True"}, {"type": "Other", "status": "False"}], True),
+        ("owner.spec.replicas", 2, False),
+        ("owner.spec.template.spec.schedulingGates", [{"name": "example.org/quota"}], False),
+        ("owner.metadata.deletionTimestamp", "2026-01-01T00:00:00Z", False),
         ("owner.spec.paused", True, False),
         ("owner.spec.template.spec.priorityClassName", "system-cluster-critical", False),
         ("owner.spec.template.spec.priorityClassName", "high", True),
@@ -181,7 +186,7 @@ def test_which_deployments_get_the_gate(path, value, opts_in):
         parent = parent[key]
     parent[last] = value
     write_inventory("app.json", to_node("a"), *objects.values())
-    assert ("default/web" in list_opt_ins(open_trace("app.json"))) == opts_in
+    assert ("default/web" in list_rollouts()) == opts_in
 
 
 def test_system_namespaces_and_bare_replica_sets_get_no_gate():
@@ -190,7 +195,7 @@ def test_system_namespaces_and_bare_replica_sets_get_no_gate():
         pod["metadata"]["namespace"] = namespace
     pods[0]["metadata"]["labels"] = {}
     write_inventory("app.json", to_node("a"), *pods)
-    assert list(list_opt_ins(open_trace("app.json"))) == ["shop/web"]
+    assert list_rollouts() == ["shop/web"]
 
 
 def test_a_remedy_is_suggested_if_one_of_several_targets_has_room(monkeypatch):

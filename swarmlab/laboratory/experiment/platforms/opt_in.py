@@ -4,15 +4,12 @@ A live cluster places the new pods of a rollout as if the old ones were gone. So
 """
 
 from collections import Counter, deque
+from collections.abc import Mapping, Sequence
 from functools import partial
-
-import numpy as np
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.laboratory.experiment.platforms.promises import store_promises
-from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
-from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
@@ -22,32 +19,17 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 _FIRST, _EACH = api.seconds(2), api.seconds(0.15)
 
 
-def list_opt_ins(trace: Trace) -> dict[str, list[str]]:
-    """Return {NAMESPACE/NAME of a Deployment that has to opt in: its kinds}, in the order of the rollouts.
-
-    Most replicas come first, since they are spread whatever the load is. Small pods come last, and fill the gaps.
-    """
-    counts = np.bincount(trace.kind, minlength=len(trace.kinds)).tolist()
-    keys = [
-        (-count, -kind.resources.memory_bytes, -kind.resources.nano_cpus, deployment, kind.name)
-        for kind, count in zip(trace.kinds, counts, strict=True)
-        if (deployment := read_lifecycle(kind.labels).opt_in)
-    ]
-    found: dict[str, list[str]] = {}
-    for *_, deployment, name in sorted(keys):
-        found.setdefault(deployment, []).append(name)
-    return found
-
-
 class OptInRollouts:
     """Replaces the running pods of one Deployment after the other. A pod that gets another node counts as a move.
 
     `uncounted` has the service during its rollout, so that the metrics omit these placements.
     """
 
-    def __init__(self, cluster: VirtualCluster, trace: Trace, uncounted: set[api.ServiceId]) -> None:
+    def __init__(
+        self, cluster: VirtualCluster, rollouts: Mapping[str, Sequence[str]], uncounted: set[api.ServiceId]
+    ) -> None:
         self._cluster, self._uncounted = cluster, uncounted
-        names = (name for own in list_opt_ins(trace).values() for name in own)
+        names = (name for own in rollouts.values() for name in own)
         self._services = [one.id for name in names if (one := cluster.view.by_name(api.Service, name))]
         self._waiting = deque(self._services)
         self._set_objection("its Deployment has not opted in yet")

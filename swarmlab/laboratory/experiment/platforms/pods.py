@@ -11,30 +11,29 @@ from swarmlab.formats.kubernetes.objects import Expression
 from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, PodSelector, PodTerm, pod_rules, to_label
 from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
-from swarmlab.laboratory.traces.pod_lifecycle import WHY_NO_GATE, read_lifecycle
+from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.trace import TaskKind, Trace
 from swarmlab.plugin import STRATEGY_LABEL, MoveRules
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A topology key whose one domain has all nodes that can run a pod.
 _WHOLE_CLUSTER = "kubernetes.io/os"
-_STAYS_OUT = f"it has no scheduling gate, and should get none: {WHY_NO_GATE}"
 
 
-def with_pod_rules(trace: Trace, *, needs_opt_in: bool) -> Trace:
+def with_pod_rules(trace: Trace, staying_out: Mapping[str, str]) -> Trace:
     """Return the trace with the labels by which the scheduler and the rebalancer follow the lifecycles.
 
-    `needs_opt_in`: kube-scheduler keeps the pods that do not opt in.
+    `staying_out`: as in `RolloutPlan`. kube-scheduler keeps these pods.
     """
-    return replace(trace, kinds=tuple(_with_rules(kind, needs_opt_in=needs_opt_in) for kind in trace.kinds))
+    return replace(trace, kinds=tuple(_with_rules(kind, staying_out) for kind in trace.kinds))
 
 
-def _with_rules(kind: TaskKind, *, needs_opt_in: bool) -> TaskKind:
+def _with_rules(kind: TaskKind, staying_out: Mapping[str, str]) -> TaskKind:
     lifecycle, labels = read_lifecycle(kind.labels), dict(kind.labels)
     if lifecycle.protection:
         labels.setdefault(MoveRules.OBJECTION, lifecycle.protection)
-    if lifecycle.stays_out and needs_opt_in:
-        labels.setdefault(MoveRules.OBJECTION, _STAYS_OUT)
+    if why := staying_out.get(kind.name):
+        labels.setdefault(MoveRules.OBJECTION, f"it gets no scheduling gate: {why}")
         labels[STRATEGY_LABEL] = KUBE.baseline
     if lifecycle.claims:
         labels[POD_LABEL] = to_label(_with_claims(pod_rules(labels) or PodRules(), lifecycle.claims))

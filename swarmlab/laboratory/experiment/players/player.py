@@ -83,6 +83,8 @@ class PreparedTrace(NamedTuple):
     #: As in `RunResult` and `RunReasons`.
     unmodelled: Sequence[str] = ()
     names_nodes: bool = False
+    #: As in `RolloutPlan`.
+    rollouts: Mapping[str, Sequence[str]] = {}
 
 
 def create_player(
@@ -158,10 +160,10 @@ def create_player(
             metrics.arm_recorder.read_shares = usage.read_node_shares
         if has_meter:
             power.pop_cpu_seconds, usage.on_sample = usage.pop_cpu_seconds, power.end_periods
-    if run.placer == "opt-in" and prepared.started:
+    if prepared.rollouts and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts
 
-        OptInRollouts(cluster, trace, metrics.task_counter.uncounted)
+        OptInRollouts(cluster, prepared.rollouts, metrics.task_counter.uncounted)
     return cluster, player, metrics
 
 

@@ -136,7 +136,7 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows, *, def
     for place, workload in enumerate(workloads):
         if kinds[place].service and not workload.belongs_to_nodes:
             kinds[place] = with_lifecycle(
-                kinds[place], lifecycles.read(workload.pod, kinds[place], is_running=not workload.is_declared)
+                kinds[place], lifecycles.read(workload.pod, is_running=not workload.is_declared)
             )
     about: dict[str, Any] = {"format": "kubernetes", "file": file}
     if present:

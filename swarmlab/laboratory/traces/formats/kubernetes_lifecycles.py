@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from swarmlab.formats.kubernetes.controllers import TEMPLATE_HASH
+from swarmlab.formats.kubernetes.controllers import TEMPLATE_HASH, PodController
 from swarmlab.formats.kubernetes.objects import ObjectMeta, Pod, Taint
-from swarmlab.formats.kubernetes.pod_terms import to_pod_rules
+from swarmlab.formats.kubernetes.pod_mounts import to_mounts
 from swarmlab.formats.kubernetes.protections import (
     find_budget_protection,
     find_misplaced_label,
@@ -16,6 +16,8 @@ from swarmlab.formats.kubernetes.protections import (
 from swarmlab.formats.kubernetes.staying_pods import (
     GATE,
     SCHEDULER_NAME,
+    find_eviction_ban,
+    find_objection,
     find_veto,
     is_system_component,
     read_allowed,
@@ -24,10 +26,7 @@ from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, Kuber
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable
 from swarmlab.laboratory.traces.pod_lifecycle import DEFAULT_TOLERATION_SECONDS, PodLifecycle
-from swarmlab.laboratory.traces.trace import TaskKind
-from swarmlab.plugin import MoveRules
-from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES
-from swarmlab.scheduling.facts.mounts import find_mounted_data
+from swarmlab.plugin.move_rules import NODE_ADDRESS
 
 _UNREACHABLE = Taint(key="node.kubernetes.io/unreachable", effect="NoExecute")
 #: That of the class system-cluster-critical. Users' classes are lower.
@@ -46,14 +45,17 @@ class LifecycleReader:
         self._pods = defaultdict[str, list[Pod]](list)
         self._services = defaultdict[str, list[KubernetesService]](list)
         self._budgets = defaultdict[str, list[DisruptionBudget]](list)
+        #: By NAMESPACE/NAME of their Deployment.
+        self._replicas = defaultdict[str, list[Pod]](list)
         for pod in pods:
+            self._replicas[_find_deployment(pod)].append(pod)
             self._pods[pod.metadata.namespace].append(pod)
         for service in objects.services:
             self._services[service.metadata.namespace].append(service)
         for budget in objects.budgets:
             self._budgets[budget.metadata.namespace].append(budget)
 
-    def read(self, pod: Pod, kind: TaskKind, *, is_running: bool) -> PodLifecycle:
+    def read(self, pod: Pod, *, is_running: bool) -> PodLifecycle:
         """Return the lifecycle of a replica. `is_running`: it is from a cluster, and not from a manifest."""
         namespace, claims = pod.metadata.namespace, self._list_claims(pod)
         owner = self._controllers.find_owner(pod)
@@ -61,13 +63,10 @@ class LifecycleReader:
         gates = [gate.get("name") for gate in owner.spec.template.spec.scheduling_gates] if owner else []
         is_outside = is_running and GATE not in gates and pod.spec.scheduler_name != SCHEDULER_NAME
         protection = self._find_protection(pod) if pod.owner.kind == "ReplicaSet" else ""
-        # Beside Deployments, a ReplicaSet without one belongs to another controller.
-        can_roll_out = not self._controllers.has_deployments
-        if owner:
-            # Some operators, such as OLM, do not mark their reference as that of a controller.
-            can_roll_out = not (owner.spec.paused or owner.metadata.owner_references or owner.stops_all_pods)
-        priority_class = owner.spec.template.spec.priority_class_name if owner else ""
-        opt_in = _find_opt_in(pod, kind, priority_class) if is_outside and can_roll_out and not protection else ""
+        opt_in = _find_deployment(pod) if is_outside and self._can_roll_out(pod, owner) else ""
+        replicas = self._replicas[opt_in] if opt_in else []
+        # The mover refuses a template with another gate.
+        is_candidate = opt_in and not gates and _is_settled(replicas, owner) and not self._has_protected(replicas)
         return PodLifecycle(
             toleration_seconds=None if claims else _find_toleration_seconds(pod),
             is_stateful=pod.owner.kind == "StatefulSet",
@@ -80,8 +79,29 @@ class LifecycleReader:
                 and (modes := self._modes.get((namespace, name)))
             },
             opt_in=opt_in,
-            stays_out=is_outside and not opt_in,
+            replicas=len(replicas),
+            has_mounts=any(map(to_mounts, replicas)),
+            stays_out=is_outside and not is_candidate,
         )
+
+    def _can_roll_out(self, pod: Pod, owner: PodController | None) -> bool:
+        """Return whether a rollout is up to the user, and keeps some pods running."""
+        priority_class = owner.spec.template.spec.priority_class_name if owner else ""
+        if is_system_component(pod.metadata.namespace, priority_class) or pod.spec.priority >= _SYSTEM_PRIORITY:
+            return False
+        if owner is None:
+            # Beside Deployments, a ReplicaSet without one belongs to another controller.
+            return not self._controllers.has_deployments
+        # Some operators, such as OLM, do not mark their reference as that of a controller.
+        is_managed = owner.metadata.owner_references or owner.metadata.deletion_timestamp
+        return not (is_managed or owner.spec.paused or owner.stops_all_pods)
+
+    def _has_protected(self, replicas: Sequence[Pod]) -> bool:
+        """Return whether the mover protects any of them. A task kind shows only its first pod."""
+        if any(find_objection(pod) or find_eviction_ban(pod) or find_veto(pod) for pod in replicas):
+            return True
+        distinct = {(frozenset(pod.metadata.labels.items()), read_allowed(pod)): pod for pod in replicas}
+        return any(map(self._find_protection, distinct.values()))
 
     def _list_claims(self, pod: Pod) -> list[str]:
         """Return the claims that only one node can mount, and those that the source lacks."""
@@ -124,16 +144,20 @@ def _find_toleration_seconds(pod: Pod) -> int | None:
     return next(times, DEFAULT_TOLERATION_SECONDS)
 
 
-def _find_opt_in(pod: Pod, kind: TaskKind, priority_class: str) -> str:
-    """Return `PodLifecycle.opt_in`; nothing if the mover would protect the pod, or the system owns it."""
-    namespace, suffix = pod.metadata.namespace, f"-{pod.metadata.labels.get(TEMPLATE_HASH, '')}"
+def _find_deployment(pod: Pod) -> str:
+    """Return NAMESPACE/NAME of the pod's Deployment; empty if it has none."""
+    suffix = f"-{pod.metadata.labels.get(TEMPLATE_HASH, '')}"
     if pod.owner.kind != "ReplicaSet" or not pod.owner.name.endswith(suffix):
         return ""
-    if is_system_component(namespace, priority_class) or pod.spec.priority >= _SYSTEM_PRIORITY:
-        return ""
-    has_data = kind.rules is not None and any(data.is_local for data in find_mounted_data(kind.rules.task))
-    if MoveRules.OBJECTION in kind.labels or find_veto(pod) or (has_data and VOLUMES not in read_allowed(pod)):
-        return ""
-    if to_pod_rules(pod).ports and NODE_ADDRESS not in read_allowed(pod):
-        return ""
-    return f"{namespace}/{pod.owner.name.removesuffix(suffix)}"
+    return f"{pod.metadata.namespace}/{pod.owner.name.removesuffix(suffix)}"
+
+
+def _is_settled(replicas: Sequence[Pod], owner: PodController | None) -> bool:
+    """Return whether a Deployment has the wanted number of ready pods, and no rollout is under way."""
+    if owner is not None and owner.spec.replicas != len(replicas):
+        return False
+    return len({pod.owner.name for pod in replicas}) == 1 and not any(map(_is_unready, replicas))
+
+
+def _is_unready(pod: Pod) -> bool:
+    return not pod.spec.node_name or any(one.type == "Ready" and one.status != "True" for one in pod.status.conditions)
