@@ -4,7 +4,6 @@ So no such code can change the simulation, its measures or its results.
 """
 
 import os
-import re
 import select
 import socket
 import sys
@@ -24,7 +23,6 @@ from swarmlab.framework.process.system_calls import memfd_create
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.frozen_code import has_late_import, is_library, list_own_files, read_code
 from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
@@ -46,8 +44,6 @@ CONFINED_ENVIRONMENT = (
 STOP_SECONDS = 10.0
 #: Most fork servers for the libraries of an arm. Each adds those that a further run has imported.
 _MOST_SERVERS = 4
-#: Also matches the functions of libraries, such as `set_seed` and `seed_everything`.
-_SEEDING = re.compile(rb"(seed\w*|setstate)\(")
 
 
 class ForkServer:
@@ -106,16 +102,10 @@ class ForkedProcess:
 class _SharedLibraries:
     """Forks the plugin servers of an arm from a process with the libraries that its earlier ones have imported.
 
-    The arm's own files are executed in each fork, and no fork sees what another one changes in a library.
+    These are only the `SHARED_LIBRARIES`. No fork sees what another one changes in them.
     """
 
-    def __init__(self, specs: Sequence[str]) -> None:
-        files = list_own_files(specs)
-        self._own_files = set(map(os.path.realpath, files))
-        self._has_late_imports = any(map(has_late_import, files))
-        self._may_seed = any(map(_SEEDING.search, read_code(specs).values()))
-        #: The modules so far that are neither installed nor own files, such as those on PYTHONPATH.
-        self._helpers = set[str]()
+    def __init__(self) -> None:
         self._server = fork_server(confined=False)
         self._missing: LibraryImports | None = None
         self._servers_left = _MOST_SERVERS
@@ -125,8 +115,7 @@ class _SharedLibraries:
         if self._server.has_ended:
             self._server = fork_server(confined=False)
         if self._missing is not None:
-            sources = {os.fsencode(path): source for path, source in FROZEN_SOURCES.get().items()}
-            server = self._server.with_libraries(request, replace(self._missing, sources=sources))
+            server = self._server.with_libraries(request, self._missing)
             self._servers_left = self._servers_left - 1 if server else 0
             self._server, self._missing = server or self._server, None
         return ForkedProcess(self._server, request, connection)
@@ -136,15 +125,8 @@ class _SharedLibraries:
         if not self._servers_left:
             return
         libraries = process.list_libraries()
-        modules = {name: file for name, file in libraries.modules.items() if not self._is_own(file)}
-        self._helpers.update(name for name, file in modules.items() if not is_library(os.fsdecode(file)))
-        if self._has_late_imports:  # The arm may change a setting that the import of a helper reads.
-            modules = {name: file for name, file in modules.items() if name not in self._helpers}
-        if modules:
-            self._missing = replace(libraries, modules=modules, may_be_seeded=self._may_seed or bool(self._helpers))
-
-    def _is_own(self, file: bytes) -> bool:
-        return os.path.realpath(os.fsdecode(file)) in self._own_files
+        if libraries.modules:
+            self._missing = libraries
 
 
 #: {(strategies and plugins, their commit): their libraries}; None outside an experiment, when they may change.
@@ -154,7 +136,7 @@ _servers: dict[bool, tuple[object, ForkServer]] = {}
 
 
 def share_libraries() -> None:
-    """From now on, import the libraries of plugins once for this process and its forks."""
+    """From now on, import the shared libraries of plugins once for this process and its forks."""
     global _libraries
     if _libraries is None:
         _libraries = {}
@@ -171,7 +153,7 @@ def _find_libraries(specs: Sequence[str], checkout: Checkout | None) -> _SharedL
         return None
     key = tuple(specs), checkout
     if key not in _libraries:
-        _libraries[key] = _SharedLibraries(specs)
+        _libraries[key] = _SharedLibraries()
     return _libraries[key]
 
 

@@ -8,7 +8,6 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec
-from itertools import dropwhile
 from pathlib import Path
 from types import CodeType, ModuleType
 
@@ -49,7 +48,7 @@ def freeze_process(sources: Mapping[str, bytes]) -> None:
     SourceFileLoader.get_code = get_code  # type: ignore[method-assign, assignment]
 
 
-def list_own_files(specs: Sequence[str]) -> list[Path]:
+def _list_own_files(specs: Sequence[str]) -> list[Path]:
     """Return the files of strategies and plugins, with their neighbors or their installed packages."""
     from swarmlab.plugin.hosting.module_names import list_installed_files  # Most plugin processes can save this.
 
@@ -76,7 +75,7 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
 
     `imported` are files that they have imported already. Installed libraries are left out.
     """
-    files = list_own_files(specs)
+    files = _list_own_files(specs)
     files += [Path(file) for file in imported if file.endswith(".py") and not is_library(file)]
     sources: dict[str, bytes] = {}
     for file in files:
@@ -94,17 +93,6 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
 def read_module_code(name: str) -> dict[str, bytes]:
     """Return `read_code` for a module that an absolute import names."""
     return read_code((), map(str, _list_helpers(Path(), f"import {name}".encode())))
-
-
-def has_late_import(file: Path) -> bool:
-    """Return whether other code of a file runs before one of its imports."""
-    try:
-        tree = ast.parse(source := read_source(file))
-    except (OSError, SyntaxError, ValueError):
-        return False  # None of it runs.
-    statements = tree.body[1:] if ast.get_docstring(tree) else tree.body
-    tree.body = list(dropwhile(lambda statement: isinstance(statement, ast.Import | ast.ImportFrom), statements))
-    return any(list_imports(tree)) or bool(_COMPUTED_IMPORT.search(source))
 
 
 def is_library(path: str) -> bool:

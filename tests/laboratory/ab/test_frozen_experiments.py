@@ -15,7 +15,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs, require_inputs
 from swarmlab.laboratory.experiment.output_paths import check_outputs
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.plugin.hosting.frozen_code import has_late_import, read_code
+from swarmlab.plugin.hosting.frozen_code import read_code
 
 CLUSTER, SERVICES = "3x4cpu/8GiB", "services:count=3,replicas=1,cpu=1"
 PLUGIN = """
@@ -183,12 +183,3 @@ def test_a_file_with_the_name_of_a_generator_is_hashed_and_a_directory_is_not():
 def test_a_directory_is_refused_as_an_output_file(tmp_path):
     with pytest.raises(api.StateError, match="Is a directory, wanted: a file"):
         check_outputs([("--json", tmp_path)], list)
-
-
-@pytest.mark.parametrize(
-    ("code", "is_late"),
-    [("'Text.'\nimport a\nb = 1", False), ("b = 1\nimport a", True), ("__import__('a')", True), ("(", False)],
-)
-def test_an_import_after_other_code_is_late(code, is_late):
-    Path("own.py").write_text(code)
-    assert has_late_import(Path("own.py")) == is_late

@@ -1,4 +1,4 @@
-"""Libraries are imported once, pure metrics are computed once, and placements are inputs and results."""
+"""Safe libraries are imported once, pure metrics are computed once, and placements are inputs and results."""
 
 from collections import Counter
 from pathlib import Path
@@ -15,17 +15,17 @@ LOG = "with open('log', 'a') as log: log.write('{} ')\n"
 PLUGIN = """
 import os, random, sys, numpy
 from swarmlab.plugin import hookimpl
-sys.path.append("lib/site-packages")
-random.seed(1)
-numpy.random.seed(1)
-import heavy
+sys.path.append("mark")
+sys.path.insert(0, "site-packages")
+{before}
+import {name} as heavy
 heavy.loads += 1
 @hookimpl
 def swarmlab_metrics():
-    import lazy
-    return {"loads": heavy.loads, "drawn": random.random() + numpy.random.random()}
+    import {name}.lazy
+    return dict(loads=heavy.loads, marks=sys.path.count("mark"), drawn=heavy.draw())
 """
-LIBRARY = "import os, random, numpy\nloads = 0\nos.environ['MODE'] = 'set'\n"
+LIBRARY = "import os, random, numpy\nloads, draw = 0, random.random\nos.environ['MODE'] = 'set'\n"
 MEASURE = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_measure(cluster): return {}\n"
 
 
@@ -38,39 +38,35 @@ def ab(flags):
     return run_command(f"ab --jobs 1 --skip-estimates --report-only --cluster {CLUSTER} --output out {flags}".split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("line", "heavy", "lazy"),
+    ("name", "line", "before", "is_shared", "draws"),
     [
-        ("", 2, 2),
-        ("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", 5, 3),
-        ("kept = open('log')", 5, 3),
-        ("random.random()", 5, 3),
-        ("numpy.random.random()", 5, 3),
+        ("sklearn", "random.random()", "", True, 3),
+        ("sklearn", "draw = numpy.random.random", "", True, 3),
+        ("sklearn", "", "random.seed(1)", True, 1),
+        ("sklearn", "random.random()", "random.seed(1)", False, 1),
+        ("sklearn", "", "os.environ['THREADS'] = '1'", False, 3),
+        ("sklearn", "import _thread, time; _thread.start_new_thread(time.sleep, (99,))", "", False, 3),
+        ("sklearn", "from unlisted import draw", "", False, 3),
+        ("other", "draw = numpy.random.default_rng().random", "", False, 3),
+        ("other", "draw = numpy.random.default_rng(1).random", "", False, 1),
+        ("other", "draw = os.getpid().__float__", "", False, 3),
     ],
 )
-def test_libraries_are_shared_if_that_is_safe_and_state_is_not(line, heavy, lazy):
-    Path("lib/site-packages").mkdir(parents=True)
-    Path("lib/site-packages/heavy.py").write_text(LOG.format("heavy") + LIBRARY + line)
-    Path("lib/site-packages/lazy.py").write_text(LOG.format("lazy"))
-    Path("mine.py").write_text(LOG.format("mine") + PLUGIN)
+def test_each_run_gets_what_a_fresh_import_gives(name, line, before, is_shared, draws):
+    package = Path("site-packages", name)
+    package.mkdir(parents=True)
+    (package / "__init__.py").write_text(LOG.format("heavy") + LIBRARY + line)
+    (package / "lazy.py").write_text(LOG.format("lazy"))
+    package.with_name("unlisted.py").write_text("import random; draw = random.Random().random")
+    Path("mine.py").write_text(LOG.format("mine") + PLUGIN.format(name=name, before=before))
     done = ab(f"--workload {SERVICES} --seeds 3 --candidate-plugin ./mine.py")
     imports = Counter(Path("log").read_text().split())
-    assert (imports["mine"] > 3, imports["heavy"], imports["lazy"]) == (True, heavy, lazy), done.err
-    runs = [run.result.metrics for run in load_runs("out")][3:]
-    assert [(run["loads"], run["drawn"]) for run in runs] == [(imports["mine"] // 3, runs[0]["drawn"])] * 3
-
-
-@pytest.mark.parametrize(
-    ("directory", "call", "is_shared"),
-    [("site-packages", "getrandbits(24)", True), ("site-packages", "seed(1)", False), ("lib", "random()", False)],
-)
-def test_an_installed_library_may_draw_from_an_unseeded_generator(directory, call, is_shared, monkeypatch, tmp_path):
-    Path(directory).mkdir()
-    Path(directory, "heavy.py").write_text(LOG.format("heavy") + f"import random; random.{call}")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path / directory), prepend=":")
-    Path("mine.py").write_text("import heavy\n" + MEASURE.replace("measure(cluster)", "metrics()"))
-    assert ab(f"--workload {SERVICES} --seeds 3 --candidate-plugin ./mine.py").code == 0
-    assert Path("log").read_text().count("heavy") == (2 if is_shared else 5)
+    assert (imports["heavy"] == 2, imports["lazy"] == 2) == (is_shared, is_shared), done.err
+    runs, loads = [run.result.metrics for run in load_runs("out")][3:], imports["mine"] // 3
+    assert [(run["loads"], run["marks"]) for run in runs] == [(loads, loads)] * 3
+    assert len({run["drawn"] for run in runs}) == draws
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.virtual.virtual_cluster import EPOCH
+from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import ImmediateProposer, Store
 from swarmlab.laboratory.experiment.players.trace_objects import service_spec
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle

@@ -2,7 +2,7 @@
 
 `python -m swarmlab.plugin.hosting.processes.plugin_fork_server`: the process and its forks end with the laboratory.
 It has never seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed
-packages. A fork can import the libraries of a plugin, and then be such a server itself.
+packages. A fork can import the shared libraries of a plugin, and then be such a server itself.
 """
 
 import gc
@@ -11,7 +11,6 @@ if __name__ == "__main__":
     gc.disable()  # Until `main`: imports create no garbage.
 
 import os
-import random
 import resource
 import signal
 import socket
@@ -20,7 +19,6 @@ import time
 import traceback
 from collections.abc import Sequence
 from contextlib import suppress
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -28,9 +26,8 @@ import msgspec
 import numpy as np
 
 from swarmlab.framework.process.message_socket import connect_owner
-from swarmlab.framework.process.resources import can_fork, limit_memory
+from swarmlab.framework.process.resources import limit_memory
 from swarmlab.plugin import Group, NodeView, Placement, ServiceView, Strategy, TaskView
-from swarmlab.plugin.hosting.frozen_code import freeze_process
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
 from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
@@ -42,6 +39,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     members_of,
     types_of,
 )
+from swarmlab.plugin.hosting.processes.shared_libraries import import_libraries
 
 #: Most seconds for the imports of libraries, as for the loading of a plugin.
 _IMPORT_SECONDS = 60
@@ -134,7 +132,7 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
         with os.fdopen(descriptors[1], "rb") as file:
             libraries = msgspec.msgpack.decode(file.read(), type=LibraryImports)
         signal.alarm(_IMPORT_SECONDS)
-        can_share = _import_libraries(libraries)
+        can_share = import_libraries(libraries)
         signal.alarm(0)
         sys.stdout.flush()
         if can_share:
@@ -144,27 +142,6 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
             _fork_on_requests(control)
     finally:
         os._exit(1)
-
-
-def _import_libraries(libraries: LibraryImports) -> bool:
-    """Import them, and return whether a fork has the same state as if its plugin had done so."""
-    sys.path[:] = map(os.fsdecode, libraries.path)
-    freeze_process({os.fsdecode(path): source for path, source in libraries.sources.items()})
-    random.gauss()  # It stores a second value, which a seeding clears and other draws keep.
-    before = _read_unshared_state(libraries)
-    for name in libraries.modules:
-        with suppress(ModuleNotFoundError):  # It was loaded by its path.
-            import_module(name)
-    # Any other variable is from the plugin, which may have set it for these imports.
-    return can_fork() and _read_unshared_state(libraries) == before and os.environb == libraries.environment
-
-
-def _read_unshared_state(libraries: LibraryImports) -> object:
-    """Return the open files and the global random generators. Each plugin server needs its own."""
-    _, keys, position, *_ = np.random.get_state()
-    _, state, next_gauss = random.getstate()
-    draws = state if libraries.may_be_seeded else None
-    return set(Path("/proc/self/fd").iterdir()), draws, next_gauss, list(keys), position
 
 
 def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
