@@ -181,8 +181,9 @@ def protected_pods_survive_the_rollouts_and_their_undo(plane: KubernetesPlane) -
         _paste(plane, report, attach.environment)
     _paste(plane, report, plane.environment(), undo=True)
     plane.wait_for_pods(8)
-    _check_nothing_is_left(plane)
     assert sorted(app for app, _ in before & list_pods()) == ["db", "queue", "queue"]
+    plane.kubectl("delete", "deployment", "wiki", "--cascade=foreground")  # Its own label names swarmlab.
+    _check_nothing_is_left(plane)
     print("  the single replica without permission, and the Deployment with a protected pod, keep their pods")
 
 
