@@ -342,7 +342,8 @@ def test_a_later_leader_ends_the_updates_that_the_release_has_begun(release, tmp
                 # A new leader finds the slots of an update by their older tasks.
                 "swarm update --task-history-limit=5",
                 f"service update {held} --env-add=CODE=0 --update-monitor=40s ops_migrate",
-                f"service update {held} --env-add=TIME=0.1 --update-monitor=1h --update-failure-action=pause ops_server",
+                f"service update {held} --env-add=TIME=0.1 ops_server "
+                "--update-monitor=1h --update-failure-action=pause",
                 # The tasks end with the cluster, which must not pause this update.
                 "service update --force --update-delay=10s --update-failure-action=continue ops_agent",
             )
