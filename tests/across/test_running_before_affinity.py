@@ -104,6 +104,7 @@ def test_a_partner_that_fails_everywhere_drags_no_follower_along():
 
 
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.slow
 def test_a_global_task_leaves_the_node_to_the_service_that_it_avoids(seed):
     rng = random.Random(seed)
     lab = AffinityHarness(4, delay=rng.choice(("0s", "60ms", "200ms", "1s")), history=rng.choice((0, 5)), seed=seed)

@@ -331,6 +331,7 @@ def create_job(name, flags=VOLUME):
 
 @pytest.mark.parametrize("flags", ["", "--queue fcfs"])
 @pytest.mark.parametrize("first", ["node ls", f"service create --name agent --mode global {VOLUME} box"])
+@pytest.mark.slow
 def test_jobs_with_a_common_cache_run_in_parallel(swarm, flags, first):
     cluster = swarm(flags)
     cluster.type(first, *(create_job(name, f"{VOLUME} --reserve-cpu 2") for name in "abcdef"))
@@ -378,3 +379,12 @@ def test_a_failing_job_leaves_a_cache_but_not_the_volume_of_a_service(crowded, l
         cluster.model(name, "tar")
         cluster.pass_time("10s")
         assert [node == "w1" for node in cluster.running(name)] == [name == "backup"]
+
+
+def test_a_failing_job_leaves_its_own_volume(swarm):
+    cluster = swarm()
+    cluster.model("build", "tar", run="1s", exit_code=1)
+    cluster.type(create_job("build"))
+    [first] = {task.node_id for task in cluster.view.tasks()}
+    cluster.pass_time("30s")
+    assert {task.node_id for task in cluster.view.tasks()} > {first}

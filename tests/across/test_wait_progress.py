@@ -143,6 +143,7 @@ def test_nothing_waits_for_the_next_scheduled_run(cluster, flags, exit_code, exp
     assert (code, seconds < 90) == (expected, True)
 
 
+@pytest.mark.slow
 def test_a_periodic_task_is_updated_and_outlives_its_node(cluster):
     cluster.model("web", "v1", run="1ms")
     cluster.model("web", "v2", prepare="20s", run="8s")
@@ -173,6 +174,7 @@ def write_stack(tmp_path, **services):
         ("9", {"restart_policy": {"delay": "5m"}}, {"run": "1ms"}),
     ],
 )
+@pytest.mark.slow
 def test_a_busy_service_hides_no_stuck_one(cluster, tmp_path, stuck, busy, cpus, deploy, times):
     cluster.model(f"s_{busy}", "box:1", **times)
     cluster.model(f"s_{stuck}", "box:1", run="1ms", exit_code=1)
@@ -182,6 +184,7 @@ def test_a_busy_service_hides_no_stuck_one(cluster, tmp_path, stuck, busy, cpus,
     assert cluster.cluster.elapsed < 80 * api.SECOND
 
 
+@pytest.mark.slow
 def test_a_service_may_crash_until_its_database_is_up(cluster, tmp_path):
     cluster.model("s_app", "box:1", run="1ms", exit_code=1)
     cluster.model("s_db", "box:1", prepare="80s")
@@ -190,6 +193,7 @@ def test_a_service_may_crash_until_its_database_is_up(cluster, tmp_path):
 
 
 @pytest.mark.parametrize(("flags", "last", "expected"), [("--timeout 30s", "55s", 0), ("", "1h", 3)])
+@pytest.mark.slow
 def test_only_an_explicit_timeout_begins_again_for_each_service(cluster, tmp_path, flags, last, expected):
     for name, duration in zip("abc", ("20s", "40s", last), strict=True):
         cluster.model(f"s_{name}", "box:1", prepare=duration)
