@@ -87,3 +87,13 @@ def test_a_global_task_may_yield_only_to_a_waiting_replica_and_only_in_one_relea
 def test_a_round_that_begins_with_other_placements_is_not_compared():
     later = [a_checkpoint(web={"nodes": ("n2",)}), a_checkpoint(web={"stops": 1})]
     assert list(find_worse(SCENARIO, [a_checkpoint(), a_checkpoint()], later)) == []
+
+
+@pytest.mark.parametrize(
+    ("role", "node", "losses"),
+    [("build", "n1", []), ("build", "n2", [RUNNING, PENDING]), ("db", "n1", [RUNNING, PENDING])],
+)
+def test_only_a_job_with_a_volume_may_take_the_place_of_a_task(role, node, losses):
+    old = a_checkpoint(**{role: BLOCKED | {"nodes": ()}})
+    new = a_checkpoint(web={"nodes": (), "pending": ("full",)}, **{role: {"nodes": (node,)}})
+    assert list_unexplained(old, new) == losses

@@ -126,16 +126,34 @@ def late_node_pauses_a_global_update(worse: WorseOutcome) -> bool:
 
 
 def update_passes_an_excluded_node(worse: WorseOutcome) -> bool:
-    """That node used to block the update of a global service. Each further restart must update a replica."""
+    """That node used to block the update of a global service. Each further stop must update a replica.
+
+    The update may now also reach a node on which the service fails.
+    """
     was_blocked = worse.entry.mode == "global" and "in progress" in worse.old.output and worse.old.pending != ()
-    return worse.loss == RESTARTS and was_blocked and worse.amount <= worse.count_gained(worse.name)
+    restarts = worse.new.stops - worse.old.stops if worse.fails_locally else worse.amount
+    return worse.loss == RESTARTS and was_blocked and restarts <= worse.count_gained(worse.name)
+
+
+def job_returns_to_its_volume_on_a_full_node(worse: WorseOutcome) -> bool:
+    """A pending task used to get the place that the job had left. The job must gain as many replicas as that loses."""
+    lost = set(worse.old.nodes) - set(worse.new.nodes)
+    if not (lost and worse.new.pending and worse.loss in (RUNNING, UPDATED, PENDING)):
+        return False
+    for name, outcome in worse.later.items():
+        entry, taken = worse.entries[name], set(outcome.nodes) - set(worse.earlier[name].nodes)
+        if entry.is_job and entry.volume and lost <= taken and worse.amount <= worse.count_gained(name):
+            return True
+    return False
 
 
 def global_task_yields_to_the_service_that_it_avoids(worse: WorseOutcome) -> bool:
     """It used to lock that service out. Each node that it gives up must run a replica that was pending."""
-    avoided = worse.read_partner(worse.name, "!=")
+    avoided = {name for name in worse.later if worse.read_partner(name, "!=") == worse.name}  # Terms are symmetric.
+    avoided.add(worse.read_partner(worse.name, "!="))
+    gained = sum(map(worse.count_gained, avoided))
     is_global = worse.entry.mode.startswith("global")
-    return worse.loss in (RUNNING, UPDATED, PENDING) and is_global and worse.amount <= worse.count_gained(avoided)
+    return worse.loss in (RUNNING, UPDATED, PENDING) and is_global and worse.amount <= gained
 
 
 def wait_reports_an_old_version(worse: WorseOutcome) -> bool:
@@ -149,17 +167,19 @@ ACCEPTED = {
     task_tries_the_node_of_its_volume_or_followers: "0.9.0",
     late_node_pauses_a_global_update: "0.9.0",
     update_passes_an_excluded_node: "0.9.0",
+    job_returns_to_its_volume_on_a_full_node: "0.9.0",
     global_task_yields_to_the_service_that_it_avoids: "0.10.0",
     wait_reports_an_old_version: "0.10.0",
 }
 
 
 def to_state(outcomes: dict[str, ServiceOutcome]) -> dict[str, tuple]:
-    return {name: (each.nodes, each.undone, each.outdated) for name, each in outcomes.items()}
+    """Return what the next round depends on. Failures use up restart attempts, and change the order of the nodes."""
+    return {name: (each.nodes, each.undone, each.outdated, each.failures) for name, each in outcomes.items()}
 
 
 def find_worse(scenario: ComparedScenario, earlier: Outcomes, later: Outcomes) -> Iterator[WorseOutcome]:
-    """Yield the losses of all rounds that both releases begin with the same tasks on the same nodes.
+    """Yield the losses of all rounds that both releases begin in the same state.
 
     After that, an event hits other tasks under each release, so that luck decides which one does better.
     """
