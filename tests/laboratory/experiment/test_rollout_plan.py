@@ -133,7 +133,7 @@ def test_the_commands_name_the_permission_and_its_risk(allowed, loop, words):
 def test_a_strategy_without_moves_accepts_only_the_settings_of_its_rollouts():
     export(*running("db", 1))
     write_inventory("manifest.json", deployment("db"))
-    refuse_unused_settings(["allow", "shared"], "binpack", ["app.json | failures:mtbf=8h,mttr=2m"])
+    refuse_unused_settings(["allow", "shared"], "binpack", ["manifest.json", "app.json | failures:mtbf=8h,mttr=2m"])
     for key, workload in ("cooldown", "app.json"), ("allow", "manifest.json"), ("allow", "services:count=1"):
         with pytest.raises(api.InvalidSpec, match=f"{key} has no effect"):
             refuse_unused_settings([key], "binpack", [workload])
