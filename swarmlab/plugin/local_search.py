@@ -110,6 +110,7 @@ class LocalSearch:
 
         Args:
             accepts: Called with the fields of `TaskSwaps` before each swap, which is made if it returns True.
+                Only `returned` can be "no task".
             heights: For balance, whose costs are 0 or more: returns each node's load above the mean, from `load`.
                 Moves from the fullest nodes to the emptiest come first, and then samples of costly nodes.
             starts_first: One task of a swap must fit while the other one is still there.
@@ -196,6 +197,7 @@ class LocalSearch:
             if is_running and not is_large:  # Small gains wait, since the large ones may make them needless.
                 order = order[prices[order] <= prices[order[0]] * (0.9 if listed else 0.1)]
             swaps = swaps.select(self._find_independent(swaps, order))
+            swaps = swaps.reverse(swaps.sent == state.none)  # A sampled source may have nothing to send.
             if accepts is not None:
                 answers = {each: accepts(*each) for each in zip(*(column.tolist() for column in swaps), strict=True)}
                 refused.update(each for each, answer in answers.items() if not answer)
@@ -437,6 +439,8 @@ class LocalSearch:
     def _pair_extremes(self, heights: Floats, rng: Random) -> TaskSwaps:
         """Return moves from the fullest nodes to the emptiest; and of the costly nodes, once there are few."""
         state, order = self.state, heights.round(DIGITS).argsort(kind="stable")
+        if (takes_part := (state.sizes[order] > 1) | (heights[order] <= 0)).any():
+            order = order[takes_part]  # A full node may have nothing to give.
         count = max(1, len(order) // 6)
         size = max(FEWEST, 12 * count)
         pairs = np.arange(size) % count

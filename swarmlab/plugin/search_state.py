@@ -31,6 +31,10 @@ class TaskSwaps(NamedTuple):
         """Return the candidates with these indices."""
         return TaskSwaps(self.source[which], self.sent[which], self.target[which], self.returned[which])
 
+    def reverse(self, which: Flags) -> "TaskSwaps":
+        """Return the same swaps, with source and target exchanged in these."""
+        return TaskSwaps(*np.where(which, (self.target, self.returned, self.source, self.sent), self))
+
 
 def expand_ranges(first: Ints, sizes: Ints) -> tuple[Ints, Ints]:
     """Return the index of its range, and the number, for all numbers of some ranges."""
