@@ -35,6 +35,7 @@ class Spread(Strategy):
 
     name = "spread"
     aim = "spread"
+    pod_spreading = "always"
     # These promises let the host leave out calls. `swarmlab plugin check` tests them.
     is_stateless = True
     places_in_order = True

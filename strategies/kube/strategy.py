@@ -78,6 +78,7 @@ class Kube(Strategy):
 
     name = "kube"
     aim = "spread"
+    pod_spreading = "own"
     places_in_order = True
 
     def __init__(

@@ -54,6 +54,7 @@ class OptimalMoves(Optimal):
     """
 
     name = "optimal-moves"
+    pod_spreading = "unscored"
 
     def __init__(
         self,
@@ -69,6 +70,8 @@ class OptimalMoves(Optimal):
         super().__init__(effort=effort, cells=cells, seed=seed, wait=wait, legacy=legacy)
         self._price = price
         self._objective = self._objective._replace(levels_first=price < LEVELLING_GAIN)
+        if not self._objective.levels_first:
+            self.pod_spreading = ""
         self._levelling = Rebalance(overall=0.0)
         #: {whether it is cautious: the latest search of a live cluster}
         self._live: dict[bool, _LiveSearch] = {}

@@ -115,6 +115,7 @@ class Optimal(Strategy):
     name = "optimal"
     is_stateless = True
     plans_priorities = True
+    pod_spreading = "unscored"
     # Enough for the default effort on a slow machine.
     deadline_seconds = 30.0
 
@@ -133,6 +134,8 @@ class Optimal(Strategy):
             raise PluginError(self.name, "", f"wait is {wait:g}, wanted 0 or more")
         self._objective = ObjectiveSettings(objective, legacy, levels_first=objective == BALANCE)
         self.aim = "pack" if objective == "pack" else "spread"
+        if objective != BALANCE or legacy:
+            self.pod_spreading = ""
         self._cells, self._effort, self._seed = cells, effort, seed
         self._greedy = create_greedy(self._objective)
         self._wait = Duration(round(wait * SECOND))
@@ -286,6 +289,8 @@ class Optimal(Strategy):
             return Plan(
                 start.placements, not_searched(f"the batch has more than {MOST_PAIRS} pairs of a group and a node")
             )
+        if self.pod_spreading:
+            groups = [_with_spread_preferences(group, view) for group in groups]
         settings, gaps = self._choose_objective(view), tuple(find_model_gaps(start, groups, view))
         if known := solve_without_search(start, groups, view, settings, by):
             return _with_gaps(known, gaps)
@@ -320,6 +325,11 @@ class Optimal(Strategy):
             BatchSearch, start, groups, view, objective, steps=steps, seed=self._seed, holds_objective=holds
         )
         return _PreparedBatch(query, create, is_whole, gaps)
+
+
+def _with_spread_preferences(group: Group, view: ClusterView) -> Group:
+    preferences = view.spread_preferences(group)
+    return group if preferences == group.preferences else replace(group, preferences=preferences)
 
 
 def _is_proven(plan: Plan) -> bool:

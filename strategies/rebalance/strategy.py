@@ -48,7 +48,8 @@ class Rebalance(Spread):
        keep one task more, it is one that saves a move, or else the one with the fewest tasks in all.
     4. Tasks move and swap until the nodes have equal shares of memory, CPU and each generic kind, as long as every
        service stays as level as it is. Memory is measured, else reserved, else by the number of tasks. All tasks count,
-       also those that may not move. No such move lowers a score or breaks a weighted term.
+       also those that may not move. If these or constraints rule out equal shares, each node gets the share that
+       moves can reach. No such move lowers a score or breaks a weighted term.
 
     If that would raise the imbalance of nodes of unequal size, only moves that lower it are made for 3 and 4.
 
@@ -65,7 +66,7 @@ class Rebalance(Spread):
         price: Cost of a move, >= 0, in units of 1 / (number of all tasks).
         overall: Weight of node load (objective 4) relative to service spread (objective 3), >= 0; 0 disables it.
         stop: Minimum ratio of gain to cost for a move, >= 0.
-        slack: Allowed distance from the mean load, as a share of it, >= 0.
+        slack: Allowed distance from the target load, as a share of it, >= 0.
         give_back: Apply objective 2 to all services whose label does not forbid it.
         min_age_seconds: Younger tasks do not move; 0: no limit.
         local_volumes: No effect: the label `swarmlab.rebalance.allow` of a service decides.
@@ -74,6 +75,7 @@ class Rebalance(Spread):
     """
 
     name = "rebalance"
+    pod_spreading = "always"
     is_stateless = True
     places_in_order = True
     places_singly = True
@@ -138,7 +140,7 @@ class Rebalance(Spread):
             "imbalance = sum over services of (their share of the tasks) x n (sum of tasks^2 - least) / tasks^2 "
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
             f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2) "
-            "+ share of tasks out of place"
+            "+ share of tasks out of place; mean is the level that moves can reach on the node"
             + (f"; with measured usage, the term of a node is {describe_cost(slack)}" if self._usage_sources else "")
         )
 

@@ -28,9 +28,11 @@ from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_on
 from swarmlab.plugin.views import ClusterView
 
 #: Version of the plugin API as (major, minor). Additions raise the minor number, and breaking changes the major one.
-API: tuple[int, int] = (1, 3)
+API: tuple[int, int] = (1, 4)
 #: Values of `Strategy.aim` that name no metric.
 AIMS = ("", "none", "spread", "pack")
+#: Values of `Strategy.pod_spreading`.
+POD_SPREADINGS = ("", "always", "unscored", "own")
 
 
 def _overridable(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -80,6 +82,10 @@ class Strategy(RenamedMembers):
     #: If true, `place` receives several priorities in one call, and must serve the higher ones first. Since plugin API
     #: 1.1.
     plans_priorities: ClassVar[bool] = False
+    #: Declares that `place` keeps the default spreading of Kubernetes, so that it gets a workload's pods together.
+    #: `"always"`: it levels them over `view.spread_preferences`, then over nodes. `"unscored"`: the same, unless scores
+    #: or costs apply. `"own"`: it spreads by its own rules. Not inherited. Provisional. Since plugin API 1.4.
+    pod_spreading: str = ""
     #: Arguments of the constructor, for a new start after an interruption; None: unknown.
     _created_with: Mapping[str, Any] | None = None
 

@@ -84,7 +84,7 @@ HEAD = "from swarmlab.plugin import Option, Strategy, hookimpl\n"
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    api = (2, 0)\n",
-            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.3; install a swarmlab",
+            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.4; install a swarmlab",
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    async def score(self, group, nodes, view): ...\n",

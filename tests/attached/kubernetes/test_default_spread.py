@@ -1,14 +1,19 @@
 """Replicas stay spread by zone and node under every strategy that does not pack, also after moves."""
 
+import json
 from collections import Counter
 
 import numpy as np
 import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
 from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, SOFT_TAINT, ZONE, prefers, running, zones
-from kubernetes_builders import node, pod
+from kubernetes_builders import deployment, node, pod
+from swarmlab_strategies.optimal.optimal_moves import OptimalMoves
+from swarmlab_strategies.optimal.strategy import Optimal
+from swarmlab_strategies.spread import Spread
 
-from swarmlab.plugin import Scores, Strategy
+from swarmlab.laboratory import run_workload
+from swarmlab.plugin import Host, PluginError, Scores, Strategy
 
 NINE = [f"{zone}{number}" for zone in "abc" for number in (1, 2, 3)]
 
@@ -26,7 +31,7 @@ def replicas(app, count, kind="ReplicaSet", labels=None, **fields):
 
 
 def nodes_of(cluster, app="web"):
-    cluster.settle()
+    cluster.settle(2 if isinstance(cluster.core.strategy, Optimal) else 0)  # Pods wait for its search.
     pods = (each for each in cluster.pods.values() if each["metadata"]["labels"].get("app") == app)
     return sorted(each["spec"].get("nodeName", "") for each in pods)
 
@@ -35,7 +40,9 @@ def zones_of(cluster, app="web"):
     return "".join(name[:1] for name in nodes_of(cluster, app))
 
 
-@pytest.mark.parametrize("strategy", ["rebalance", "spread", "kube", "random", "best-fit", "balanced", FirstName])
+@pytest.mark.parametrize(
+    "strategy", ["rebalance", "spread", "kube", "optimal", "random", "best-fit", "balanced", FirstName]
+)
 @pytest.mark.parametrize("at_once", [True, False])
 def test_twelve_deployments_are_each_in_three_zones(strategy, at_once):
     cluster = PlacerHarness(*zones(*NINE), strategy=strategy)
@@ -99,3 +106,55 @@ def test_moves_restore_the_zones(counts, spec):
     harness.apply()
     harness.run(120)
     assert Counter(name[0] for name in harness.model.serving().elements()) == {"a": 1, "b": 1, "c": 1}
+
+
+def test_optimal_plans_replicas_together_with_the_other_pods(tmp_path):
+    """Only 3 + 3 + 1 and 2 + 2 + 2 + 1 are even. No order of single decisions is sure to find that."""
+    sizes = {"a": 2, "b": 2, "c": 1, "d": 2, "e": 3, "f": 3}
+    items = [deployment(name, 1 + (cpus == 1), cpu=cpus, memory=f"{cpus}Gi") for name, cpus in sizes.items()]
+    (path := tmp_path / "app.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+    assert run_workload(str(path), "2x16cpu/16GiB", "optimal").metrics["imbalance_cpu"] == 0
+
+
+@pytest.mark.parametrize(
+    ("strategy", "options", "fields", "is_joint"),
+    [
+        (Optimal, {}, {}, True),
+        (OptimalMoves, {}, {}, True),
+        (Optimal, {}, ON_SPOT, False),
+        (Optimal, {}, prefers("podAffinity", "other", HOST), False),
+        (Optimal, {"plugins": ["prefer"]}, {}, False),
+        (Optimal, {"parameters": {"objective": "load"}}, {}, False),
+        (Optimal, {"parameters": {"legacy": True}}, {}, False),
+        (OptimalMoves, {"parameters": {"price": 5}}, {}, False),
+        (Spread, {"plugins": ["prefer"]}, {}, True),
+    ],
+)
+def test_pods_come_singly_if_the_load_could_outweigh_their_spreading(strategy, options, fields, is_joint, monkeypatch):
+    place, counts = strategy.place, set()
+
+    def count(self, groups, view):
+        counts.update(group.count for group in groups)
+        return place(self, groups, view)
+
+    monkeypatch.setattr(strategy, "place", count)
+    objects = node("large", 64, "256Gi"), node("small"), *replicas("web", 2, **fields)
+    assert nodes_of(PlacerHarness(*objects, strategy=strategy.name, **options)) == ["large", "small"]
+    assert (2 in counts) == is_joint
+
+
+def test_a_joint_plan_keeps_the_zones_although_one_has_the_large_nodes():
+    large = (node(name, 64, "256Gi", {ZONE: "a"}) for name in ("a1", "a2", "a3"))
+    cluster = PlacerHarness(*large, *zones("b1"), *replicas("web", 2), *replicas("api", 2), strategy="optimal")
+    assert zones_of(cluster) == zones_of(cluster, "api") == "ab"
+
+
+@pytest.mark.parametrize(("members", "wanted"), [({}, "abc"), ({"pod_spreading": "own"}, "aaa")])
+def test_only_a_class_that_declares_it_is_trusted_to_spread(members, wanted):
+    own = {"name": "mine", "place": Strategy.place, "score": FirstName.score, **members}
+    assert zones_of(PlacerHarness(*zones(*NINE), *replicas("web", 3), strategy=type("Mine", (Spread,), own))) == wanted
+
+
+def test_an_unknown_declaration_is_refused():
+    with pytest.raises(PluginError, match=r"declares pod_spreading = True.*wanted one of '', 'always'"):
+        Host.load(type("Mine", (FirstName,), {"pod_spreading": True}))

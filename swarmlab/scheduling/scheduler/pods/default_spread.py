@@ -7,8 +7,8 @@ and there to a node with the fewest. Only nodes with room count, and the pod's o
 | strategy | how |
 |---|---|
 | has the aim "pack" | not at all |
-| `kube` | by its own scores |
-| `spread`, `rebalance` | with the zone as a spread preference; as all others if the pod has a preference against that |
+| `pod_spreading = "own"` | by its own rules |
+| "always", or "unscored" without scores | with the zone as a spread preference, unless the pod prefers otherwise |
 | all others | they get the pods one by one, in *marked* groups, for which a filter refuses the fuller zones and nodes |
 
 It applies only to services with the label `DEFAULT_SPREAD`, so recordings without it replay as they were made.
@@ -23,18 +23,18 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import ZONE, PodRules
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.plugin import Group, Ints, Refusals, Strategy, parse_switch, read_only
+from swarmlab.plugin import Group, Host, Ints, Refusals, Strategy, parse_switch, read_only
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.service_index import sibling_selector
 from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
 from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter
+from swarmlab.scheduling.scheduler.pods.pod_preferences import preference_scores
 from swarmlab.scheduling.scheduler.pods.preference_costs import preference_costs, preference_ranks, to_ranks
 
 #: Name of the filter.
 DEFAULT_SPREAD_FILTER: Final = "default-spread"
 #: Label of a marked group. No pod can set it.
 _MARK = "swarmlab.kube.one-by-one"
-_LEVELLING = ("spread", "rebalance")
 
 
 def gives_up_spreading(strategy: Strategy) -> bool:
@@ -65,12 +65,20 @@ def without_mark(group: Group) -> Group:
     return replace(group, labels={key: value for key, value in group.labels.items() if key != _MARK})
 
 
-def needs_mark(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable, strategy: Strategy) -> bool:
-    """Return whether the strategy keeps the default spreading of these pods only with the filter."""
-    if strategy.name not in _LEVELLING:
-        return strategy.name != "kube"
+def needs_mark(pod: PodFilter, group: Group, table: BranchNodeTable, host: Host) -> bool:
+    """Return whether the group's strategy keeps the default spreading of these pods only with the filter."""
+    strategy = host.registry.select(group).strategy
+    declared = strategy.pod_spreading if "pod_spreading" in vars(type(strategy)) else ""
+    if declared in ("", "own"):
+        return not declared
+    if declared == "unscored" and (host.hooks.scorers or host.hooks.costs or _has_preferences(pod, table)):
+        return True
     is_about_itself = any(term.pods.selects(pod.rules) for term in pod.rules.preferred_pods)
-    return _has_zones(table) and (is_about_itself or not can_level_zones(pod, service, table))
+    return _has_zones(table) and (is_about_itself or not can_level_zones(pod, group.service, table))
+
+
+def _has_preferences(pod: PodFilter, table: BranchNodeTable) -> bool:
+    return bool(pod.rules.preferred_pods) or next(preference_scores(pod, table), None) is not None
 
 
 def can_level_zones(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> bool:

@@ -66,7 +66,7 @@ class GroupRules:
 
 class _PodGroupRules(GroupRules):
     def __init__(self, group: Group, pod: PodFilter, host: Host) -> None:
-        self._pod, self._registry = pod, host.registry
+        self._pod, self._host = pod, host
         self.has_last_refusals = default_spread.is_marked(group)
 
     def is_stepwise(self, table: BranchNodeTable) -> bool:
@@ -81,13 +81,13 @@ class _PodGroupRules(GroupRules):
         return (
             DEFAULT_SPREAD in group.labels
             and default_spread.wants_spreading(group, self._pod.rules)
-            and not default_spread.gives_up_spreading(self._registry.select(group).strategy)
+            and not default_spread.gives_up_spreading(self._host.registry.select(group).strategy)
         )
 
     def to_offered(self, group: Group, table: BranchNodeTable) -> Group:
         if not self.spreads_by_default(group):
             return group
-        needs_mark = default_spread.needs_mark(self._pod, group.service, table, self._registry.select(group).strategy)
+        needs_mark = default_spread.needs_mark(self._pod, group, table, self._host)
         return default_spread.with_mark(group) if needs_mark else group
 
     def without_last_refusals(self, group: Group) -> Group:
