@@ -9,6 +9,7 @@ from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, T
 
 from ..rebalance.refusal_texts import format_count, format_names, shortage
 from ..spread import Spread
+from .proofs import not_searched
 from .room_problem import RoomProblem
 from .room_search import NEVER, RoomSearch, fixed_refusals, stay_reasons
 from .solver_process import Solver, has_solver
@@ -82,6 +83,7 @@ class MakeRoom(Spread):
             imbalance_before=sum(group.count for group in waiting),
             imbalance_after=sum(plan.missing),
             bound=min(plan.least[1], len(plan.moves)),
+            proof=not_searched("its search has reached its limit") if left and search.is_cut_short else None,
             again=again,
         )
 

@@ -22,10 +22,11 @@ from swarmlab.plugin import (
 from ..rebalance.level_counts import count_levelling_moves, match_steps
 from ..rebalance.leveling import ServiceTasks
 from .model_gaps import CHANGING_SCORES
-from .objectives import COST, BatchObjective, ObjectiveSettings, read_scores
+from .objectives import BALANCE, COST, BatchObjective, ObjectiveSettings, read_scores
 from .proofs import CHANGED, describe_gaps, to_proof
 from .search_goals import SearchGoals
 from .search_phases import PausedSearch, lower_cost
+from .usual_task import scale_to_usual_task
 
 
 def find_running_groups(view: ClusterView) -> list[Group]:
@@ -69,7 +70,10 @@ class MoveProblem:
             if (scores[at] != read_scores(group, view, "")).any():
                 scores[at] = np.zeros(len(home))
                 self._gaps.append(CHANGING_SCORES)
-        self._goals = SearchGoals(problem, empty, BatchObjective(objective, problem.groups, empty, scores))
+        batch = BatchObjective(objective, problem.groups, empty, scores)
+        if objective.name == BALANCE and not objective.is_legacy:
+            batch.squares = scale_to_usual_task(batch.squares, groups, home, view, trigger)
+        self._goals = SearchGoals(problem, empty, batch)
         #: Equal for views on which a search can go on.
         self.key = (
             groups,

@@ -93,6 +93,11 @@ class RoomSearch:
         self._tasks: dict[ServiceId, ServiceTasks] = {}
         self._tries = TRIES
 
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether the search has used up its tries."""
+        return self._tries <= 0
+
     def make_room(self, group: Group) -> bool:
         """Find room for one more task of the group. Return whether there is any; if not, nothing changes."""
         moved = frozenset(move.task for move in self.moves)

@@ -1,5 +1,6 @@
 """One plan of `rebalance`: it levels the services, then the nodes, and gives each move its gain."""
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, cached_property, partial, reduce
 from typing import NamedTuple
@@ -8,6 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin import (
+    NOT_SEARCHED,
     ClusterView,
     Flags,
     Group,
@@ -15,6 +17,7 @@ from swarmlab.plugin import (
     Move,
     Moves,
     Placement,
+    Proof,
     RunningProblem,
     ServiceId,
     ServiceView,
@@ -23,13 +26,13 @@ from swarmlab.plugin import (
 )
 
 from .balance_search import BalanceSearch
-from .leveling import ServicePlan, unsuitable_nodes
-from .measured_load import MeasuredLoad, MeasuredRoom
+from .leveling import ServicePlan
+from .measured_load import MeasuredLoad
 from .measured_search import MeasuredSearch, find_waking_move
-from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan
 from .move_reasons import MoveReasons
-from .node_load import NOTHING, NodeLoadModel, ReservedLoad, find_reserves
+from .node_load import NOTHING, find_reserves
+from .plan_loads import PlanLoads
 from .refusal_texts import shortage
 
 #: Maximum number of passes over services that make room for each other.
@@ -49,6 +52,7 @@ MOST_TASKS, MOST_NODES = 60, 16
 EQUAL = 0.9
 #: Shares are rounded to so many digits, which are equal on all machines.
 DIGITS = 6
+_CUT_SHORT = Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why="its search has reached its limit")
 
 
 class BalanceRules(NamedTuple):
@@ -60,7 +64,7 @@ class BalanceRules(NamedTuple):
     overall: float
     #: Minimum gain of a move, as a multiple of its cost.
     stop: float
-    #: Allowed distance from the mean load, as a share of it.
+    #: Allowed distance from the target load, as a share of it.
     slack: float
 
 
@@ -71,18 +75,16 @@ class BalancePlan:
         self._restored, self._rules = restored, rules
         self._view = restored.view
         self._group_of = cache(self._view.group_of)
-        self._loads: dict[tuple[ClusterView, bool], NodeLoadModel] = {}
         self._running = int(self._view.nodes.tasks.sum())
         self._plans: dict[ServiceId, ServicePlan] = {}
-        self._memory = MemoryLoad(self._view, measures=not by_usage)
-        self._room = MeasuredRoom(restored.state, has_cpu=by_usage) if by_usage or self._memory.is_measured else None
-        #: The loads before the moves for balance, if they are measured.
-        self._measured = (
-            MeasuredLoad(self._room, self._open, rules.slack, self._memory.size) if self._room and by_usage else None
-        )
+        slack = rules.slack if rules.overall else math.inf
+        self._loads = PlanLoads(restored, self._group_of, self._plans.keys(), slack, by_usage=by_usage)
+        self._room, self._measured, self._open = self._loads.room, self._loads.measured, self._loads.open
         self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
         #: The cluster after the moves so far.
         self._result = restored.state
+        #: Whether the last search has ended at a limit.
+        self._is_cut_short = False
 
     def level(self, *, is_requested: bool) -> None:
         """Level the services, and then the nodes. Each pass uses the room that the one before made."""
@@ -143,6 +145,7 @@ class BalancePlan:
             left = search.relieve(self._move_price, MOVE_PRICE if self._rules.stop else self._move_price)
             if not search.is_refused:
                 break
+        self._is_cut_short = search.is_cut_short
         return left
 
     def _with_numbers(self, branch: ClusterView, plan: ServicePlan) -> ClusterView:
@@ -158,10 +161,12 @@ class BalancePlan:
         """Return the result of a fast search, or of an exact one if the host refuses that."""
         if not plans:
             return None
-        search = BalanceSearch(plans, branch, self._room, is_exact=False)
-        found = run(search)
-        if search.is_refused:
-            found = run(BalanceSearch(plans, branch, self._room, is_exact=True))
+        for is_exact in (False, True):
+            search = BalanceSearch(plans, branch, self._room, is_exact=is_exact)
+            found = run(search)
+            if not search.is_refused:
+                break
+        self._is_cut_short = search.is_cut_short
         return found if found is None or self._room is None else reduce(self._with_numbers, plans, found)
 
     @cached_property
@@ -173,7 +178,7 @@ class BalancePlan:
     def _is_worse(self, branch: ClusterView) -> bool:
         """Return whether the moves for balance raise the imbalance. None of them makes a service less level."""
         state = self._restored.state
-        change = self._rules.overall * (self._load_of(branch).excess - self._load_of(state).excess)
+        change = self._rules.overall * (self._loads.reported(branch).excess - self._loads.reported(state).excess)
         for plan in self._plans.values():
             if change > NOTHING and plan.has_moves:
                 change += (plan.skew.excess(plan.numbers) - plan.skew.excess(plan.start)) * plan.weight(self._running)
@@ -184,16 +189,17 @@ class BalancePlan:
         branch = self._restored.state
         for plan in self._plans.values():
             plan.numbers = plan.start
-        plans, load = self._movable_plans(branch), self._load_of(branch)
+        plans, load = self._movable_plans(branch), self._loads.reserved(branch)
         weights = [plan.weight(self._running) * load.width / self._rules.overall for plan in plans]
         for _ in range(TRIES):
-            relieve = partial(BalanceSearch.relieve_nodes, load=self._load_of(branch), price=self._move_price)
+            relieve = partial(BalanceSearch.relieve_nodes, load=self._loads.reserved(branch), price=self._move_price)
             found = self._search(plans, branch, relieve) or self._search(
                 plans, branch, partial(relieve, weights=weights)
             )
             if found is None:
-                break
+                return branch
             branch = found
+        self._is_cut_short = True
         return branch
 
     def _improve(self, branch: ClusterView) -> ClusterView:
@@ -201,8 +207,9 @@ class BalancePlan:
         for _ in range(TRIES):
             found = self._swap_to_level(branch) or self._relieve_nodes(branch)
             if found is None:
-                break
+                return branch
             branch = self._update(found)
+        self._is_cut_short = True
         return branch
 
     def _improve_without_single_replicas(self, branch: ClusterView) -> ClusterView:
@@ -224,7 +231,7 @@ class BalancePlan:
         plans = [plan for plan in plans if plan.service.id not in tied]
         if not plans:
             return branch
-        load = self._load_of(branch, has_slack=False)
+        load = self._loads.reserved(branch, has_slack=False)
         amounts = load.amounts.copy()
         price = min(INTERRUPTION_PRICE * (load.width / max(1, self._running)) ** 2, MOST_INTERRUPTION_PRICE)
 
@@ -244,7 +251,7 @@ class BalancePlan:
 
     def keep_loading_services(self) -> None:
         """Give the reason for each service that stays although a move of it would relieve a node."""
-        load, nodes = self._load_of(self._result), self._result.nodes
+        load, nodes = self._loads.reported(self._result), self._result.nodes
         heights = load.heights(load.amounts)
         heavy = (load.usable & (heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
         if self._measured and self._result is not self._restored.state:  # These loads lack the moves.
@@ -271,20 +278,6 @@ class BalancePlan:
             return f"no emptier node takes it: {'; '.join(shortage(each, better, nodes) for each in refusals)}"
         return self._restored.why_staying(service, nodes.ids[node])
 
-    def _load_of(self, branch: ClusterView, *, has_slack: bool = True) -> NodeLoadModel:
-        """Return the loads of the nodes on a branch that has the moves of the plans."""
-        if known := self._measured or self._loads.get((branch, has_slack)):
-            return known
-        view, taken = self._view, self._memory.used.copy()
-        moved = (view.task(task) for task in self._restored.moved)
-        for service in dict.fromkeys((*self._plans, *(task.service for task in moved if task is not None))):
-            if branch is not view:
-                change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
-                taken += change * self._memory.of_task(self._group_of(service))
-        load = ReservedLoad(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
-        self._loads[branch, has_slack] = load
-        return load
-
     def _even_single_replicas(self, levelled: ClusterView, branch: ClusterView) -> ClusterView | None:
         """Return the branch with the best nodes for single replicas; None if `branch` has them, or the swarm is large.
 
@@ -296,15 +289,15 @@ class BalancePlan:
             return None
         if 2 * len(services) <= sum(one.replicas for one in self._in_play):
             return None
-        load, before = self._load_of(branch), self._load_of(levelled).excess
+        load, before = self._loads.reserved(branch), self._loads.reserved(levelled).excess
         plans = [self._plan_of(service, branch) for service in services] if before > NOTHING else []
         plans = [plan for plan in plans if plan.settles and not plan.tiers.any() and plan.start[nodes].sum() == 1]
         plans = [plan for plan in plans if not plan.count_staying(int(plan.start.argmax()))]
         if not plans:
             return None
-        earlier, even = {plan: plan.numbers for plan in plans}, self._load_of(branch, has_slack=False)
+        earlier, even = {plan: plan.numbers for plan in plans}, self._loads.reserved(branch, has_slack=False)
         found = self._search(plans, branch, lambda search: search.relieve_nodes(even, MOVE_PRICE, tries_all=True))
-        if found is None or self._load_of(found).excess <= min(
+        if found is None or self._loads.reserved(found).excess <= min(
             load.excess + NOTHING, before - self._least_gain / load.width
         ):
             return found
@@ -350,24 +343,6 @@ class BalancePlan:
     def _in_play(self) -> list[ServiceView]:
         return [service for service in self._view.services.values() if not self._restored.objection(service)]
 
-    @cached_property
-    def _open(self) -> Flags:
-        """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
-        view = self._view
-        usable = view.nodes.ready & ~view.nodes.on_hold
-        found: Flags = np.zeros(len(usable), np.bool_)
-        for service in view.services.values():
-            if (found == usable).all():
-                break
-            if service.mode != "replicated":
-                continue
-            group = self._group_of(service.id)
-            here = view.nodes.tasks_of(service.id) > 0
-            ranks = view.ranks(group)
-            # Balancing does not move tasks from one choice to another.
-            found |= usable & (here | (~unsuitable_nodes(view, group) & np.isin(ranks, ranks[here])))
-        return found
-
     @property
     def _least_gain(self) -> float:
         return max(MOVE_PRICE * bool(self._room), LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
@@ -394,7 +369,7 @@ class BalancePlan:
         self, branch: ClusterView, choose: Callable[[list[ServicePlan]], list[ServicePlan]] = list
     ) -> ClusterView | None:
         """Return the branch after moves and swaps of the chosen plans that even out the loads; None without any."""
-        if not self._rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
+        if not self._rules.overall or (load := self._loads.reserved(branch)).excess <= NOTHING:
             return None
         price = self._move_price
         if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
@@ -417,7 +392,7 @@ class BalancePlan:
         view, nodes, rules = self._view, self._view.nodes, self._rules
         moved, unmoved = self._restored.moved, self._restored.unmoved
         steps = [*self._misplaced_steps(), *self._balancing_steps()]
-        load = self._load_of(view)
+        load = self._loads.reported(view)
         running = max(1, self._running)
         violations = len(self._restored.state.violations())
         if violations:
@@ -458,6 +433,7 @@ class BalancePlan:
             imbalance_before=round(before, DIGITS),
             imbalance_after=round(max(0.0, now), DIGITS),
             bound=len(moved) + bound,
+            proof=_CUT_SHORT if self._is_cut_short else None,
         )
 
     def _misplaced_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
@@ -472,7 +448,7 @@ class BalancePlan:
 
     def _balancing_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
         """Yield the moves that balance the services, with plan, source and target."""
-        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory, self._measured)
+        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._loads.memory, self._measured)
         for plan in list(self._plans.values()):
             if plan.has_moves:
                 moves, terms = list(plan.moves()), self._view.terms(plan.service.id)

@@ -23,7 +23,7 @@ from swarmlab.plugin import (
 
 from .leveling import ServicePlan
 from .measured_load import MeasuredRoom
-from .node_load import TIE_DIVISOR, NodeLoadModel
+from .node_load import TIE_DIVISOR, NodeLoadModel, ReservedLoad
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 1
@@ -57,6 +57,8 @@ class BalanceSearch:
             problem.rules += (DomainRule("square", each, [], [at], 0, 0) for each in plan.branches)
         #: Whether the host has refused the result.
         self.is_refused = False
+        #: Whether the search has used up its budget.
+        self.is_cut_short = False
 
     def level_services(self) -> ClusterView | None:
         """Make the steps that level services, but that no service can plan alone: swaps, and moves of tied tasks."""
@@ -71,7 +73,7 @@ class BalanceSearch:
             problem.rules += (DomainRule("square", each, [], [at], 0, 0, tier, weights[at]) for each in plan.branches)
 
     def relieve_nodes(
-        self, load: NodeLoadModel, price: float, *, tries_all: bool = False, weights: Sequence[float] = ()
+        self, load: ReservedLoad, price: float, *, tries_all: bool = False, weights: Sequence[float] = ()
     ) -> ClusterView | None:
         """Lower the sum of the nodes' excess, with this price for each move. `tries_all` is for single replicas.
 
@@ -81,9 +83,16 @@ class BalanceSearch:
             self._add_skew(weights)
         else:
             self._keep_preferences()
+            self._close_fuller_nodes(load)
         needs = np.array([load.need(plan.group) for plan in self._plans]).T
         heights, tries_all = self._add_load(load, needs, self._numbers, price), tries_all and not self._problem.scores
         return self._adopt(self._descend(self._numbers, heights, levels=bool(weights), tries_all=tries_all))
+
+    def _close_fuller_nodes(self, load: ReservedLoad) -> None:
+        """Keep each service on the emptiest of its nodes. A single task may exceed their level, and seem too much."""
+        problem = self._problem
+        if (fuller := load.find_fuller(problem.limit > 0)) is not None:
+            np.minimum(problem.limit, problem.held, out=problem.limit, where=fuller)
 
     def _add_load(self, load: NodeLoadModel, needs: Floats, tasks: Counts, price: float) -> Callable[[Floats], Floats]:
         """Set the costs, and return `heights` for the search. `tasks`: those of the problem, as `load` has them."""
@@ -127,6 +136,7 @@ class BalanceSearch:
         if tries_all and not self._is_exact:
             search.finish(search.try_all())
         search.finish(search.descend(accepts_swap, heights=heights, starts_first=bool(heights), accepts_set=accepts))
+        self.is_cut_short |= search.steps <= 0
         return state.counts[:, :-1]
 
     def _find_staying(self) -> Flags:

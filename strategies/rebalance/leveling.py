@@ -38,6 +38,7 @@ from swarmlab.plugin import (
     NodeId,
     NodeTable,
     Placement,
+    ReachableLoad,
     RunningProblem,
     ServiceView,
     TaskView,
@@ -166,7 +167,7 @@ class ServicePlan:
     def suited(self) -> Flags:
         """Nodes that can run its tasks if they have room."""
         state, own = self._state, (self.service.id,)
-        suited = state.nodes.ready & ((self.start > 0) | ~unsuitable_nodes(state, self.group))
+        suited = state.nodes.ready & ((self.start > 0) | ~ReachableLoad.find_unsuitable(state, self.group))
         for each in state.binding_terms(self.group):
             if each.term.hard and (each.owner,) == each.aims == own and not (each.term.avoid or each.choices):
                 domains = state.nodes.domain(each.term.domain)[0]  # Tasks that must be together are level there.
@@ -414,14 +415,3 @@ class ServicePlan:
 
 def _find_deciders(view: ClusterView, group: Group) -> list[str]:
     return [part.plugin for part in view.score_parts(group) if part.decides]
-
-
-def unsuitable_nodes(view: ClusterView, group: Group) -> Flags:
-    """Return the nodes that take no task of the group even if they have room, its partners, and none of its tasks."""
-    mask = np.zeros(len(view.nodes), np.bool_)
-    if any(refusal.kind in ("", "apart") for refusal in view.refusals(group)) and view.pod_preferences(group) is None:
-        view = view.after(Placement.of(group.id, -view.nodes.tasks_of(group.service)))
-    for refusal in view.refusals(group):
-        if refusal.is_fixed or refusal.kind in ("", "apart"):
-            mask |= refusal.mask
-    return mask

@@ -2,13 +2,17 @@
 
 Usage changes all the time, so equal shares are not worth their moves. A node costs nothing between *cold* and *hot*:
 
-* It is cold if its tasks, their CPU and their memory are all more than the slack below the cluster's mean.
-* It is hot if its share of a resource is more than the slack above the mean, or half of that and above `WARM`.
+* It is cold if its tasks, their CPU and their memory are all more than the slack below its level.
+* It is hot if its share of a resource is more than the slack above its level, or half of that and above `WARM`.
 * From `NEARLY_FULL` on, the cost rises so steeply that it outweighs all other terms.
+
+The *level* is the cluster's mean, unless moves cannot reach that; see `ReachableLoad`.
 """
 
-from collections.abc import Sequence
+import copy
+from collections.abc import Collection, Sequence
 from functools import cached_property
+from typing import Self
 
 import numpy as np
 
@@ -22,6 +26,8 @@ from swarmlab.plugin import (
     Floats,
     Group,
     Ints,
+    NodeTargets,
+    ReachableLoad,
     RunningProblem,
     ServiceId,
     TaskView,
@@ -106,7 +112,7 @@ class MeasuredLoad(NodeLoadModel):
     Args:
         room: The source of the samples.
         usable: Nodes that count.
-        slack: Allowed distance from the mean.
+        slack: Allowed distance from the level.
         sizes: Each node should have tasks in proportion to these.
     """
 
@@ -125,14 +131,36 @@ class MeasuredLoad(NodeLoadModel):
         #: Nodes whose tasks have no samples, although others have. They may be busy, so they take no load.
         self.is_unknown: Flags = (view.nodes.guests > 0) & ~measured & room.has_samples
         self._start, self._total, self._slack = used.clip(0), room.total, slack
-        whole = np.maximum((self._total * usable).sum(axis=1, keepdims=True), 1.0)
-        self._means = (self._start * usable).sum(axis=1, keepdims=True) / whole
-        amounts, guests = np.vstack((self._start, view.nodes.guests)), max(1, int(view.nodes.guests[usable].sum()))
-        #: What no guest causes, and the node's part of what all guests do.
+        #: What no guest causes.
         self._idle = np.vstack((self._start - own, np.zeros(len(usable))))
-        fair = np.maximum((own * usable).sum(axis=1, keepdims=True) / whole, QUIET) * self._total
-        self._fair = np.vstack((fair, guests * sizes / max(1.0, sizes[usable].sum())))
-        super().__init__(usable, amounts)
+        #: The rows that have targets: all usage, that of the guests, and their number.
+        self._held = np.vstack((self._start, own, view.nodes.guests))
+        self._sizes = np.vstack((self._total, self._total, sizes))
+        self._tasks, self._places, self._needs = tasks, nodes, needs * is_guest
+        self._aim_at(NodeTargets.of_mean(self._held, self._sizes * usable), usable)
+
+    def _aim_at(self, targets: NodeTargets, usable: Flags) -> None:
+        self._levels = targets.levels[:2]
+        least = [[QUIET], [QUIET], [1 / max(1.0, self._sizes[-1, usable].sum())]]
+        #: The node's part of what the guests cause.
+        self._fair = np.maximum(targets.levels[2:], least) * self._sizes[2:]
+        super().__init__(usable, np.vstack((self._start, self._held[-1])))
+
+    def within_reach(self, reach: ReachableLoad, staying: Collection[ServiceId]) -> Self:
+        """Return these loads with the levels that moves can reach, in place of the means."""
+        needs = np.vstack((self._needs, self._needs, np.ones(len(self._tasks))))
+        columns: dict[ServiceId, list[int]] = {}
+        for at, task in enumerate(self._tasks):
+            if task.active and task.service not in staying:
+                columns.setdefault(task.service, []).append(at)
+
+        def read_tasks(group: Group, _: Ints) -> tuple[Ints, Floats] | None:
+            own = columns.get(group.service)
+            return (self._places[own], needs[:, own]) if own else None
+
+        load = copy.copy(self)
+        load._aim_at(reach.find_targets(self._held, self._sizes, read_tasks), self.usable)
+        return load
 
     def shares(self, amounts: Floats) -> Floats:
         """Return the share of its CPU and of its memory that each node uses with these amounts."""
@@ -159,7 +187,7 @@ class MeasuredLoad(NodeLoadModel):
         )
         fill = ((amounts - idle) / fair).max(axis=0)
         shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
-        hot = measure_heat(shares, self._means, self._slack)
+        hot = measure_heat(shares, self._levels.take(nodes, axis=1), self._slack)
         found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
         return found * self.usable[nodes]
 
@@ -172,7 +200,7 @@ class MeasuredLoad(NodeLoadModel):
     def describe(self, source: int, target: int) -> str:
         """Return the resource in which the source is hot, beside the target; empty if it is not hot."""
         shares, names = (self._start[:, [source, target]] / self._total[:, [source, target]]), self._names
-        excess = shares[:, 0] - np.minimum(self._means[:, 0] + self._slack, WARM)
+        excess = shares[:, 0] - np.minimum(self._levels[:, source] + self._slack, WARM)
         (high, low), resource = (100 * shares[excess.argmax()]).round(), RESOURCES[excess.argmax()]
         return (
             f"{names[source]} uses {high:g} % of its {resource}, {names[target]} {low:g} %"

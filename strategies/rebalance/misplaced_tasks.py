@@ -105,17 +105,17 @@ class RestoringPlan:
         self.moved: dict[TaskId, Move] = {}
         #: {service: why some of its tasks were not moved}
         self.unmoved: dict[ServiceId, str] = {}
-        self._trigger, self._min_age = trigger, min_age
+        self.trigger, self._min_age = trigger, min_age
         self._tasks: dict[ServiceId, ServiceTasks] = {}
 
     def objection(self, service: ServiceView) -> str:
         """Return why no task of the service may move now, or an empty text."""
-        return self.view.move_rules.service_exclusion(service, self._trigger)
+        return self.view.move_rules.service_exclusion(service, self.trigger)
 
     def why_staying(self, service: ServiceView, node: NodeId) -> str:
         """Return why a task of the service on this node may not move; empty if all may."""
         tasks = (task for task in self.view.tasks_on(node, service.id) if task.active)
-        why = self.view.move_rules.explain_staying(service, tasks, self._trigger)
+        why = self.view.move_rules.explain_staying(service, tasks, self.trigger)
         return why or self.tasks_of(service).why_staying((node,))
 
     def tasks_of(self, service: ServiceView) -> ServiceTasks:

@@ -1,17 +1,17 @@
 """Load of the nodes from all services together, with one term for each resource.
 
-A node's *distance* is its share of a resource minus the cluster's share, divided by a scale. For memory, which
-`MemoryLoad` finds, the scale is the cluster's share. For reserved CPUs and generic kinds, it is the cluster's highest
-share of any resource, so that a few small reservations do not outweigh memory. The *excess* of a node is the sum of the
-squares of the distances beyond the slack. `measured_load` has the other source of loads.
+A node's *distance* is its share of a resource minus its level, divided by a scale. The *level* is the cluster's share,
+unless moves cannot reach that; see `ReachableLoad`. For memory, which `MemoryLoad` finds, the scale is the level. For
+reserved CPUs and generic kinds, it is the highest level of any resource, so that a few small reservations do not
+outweigh memory. The *excess* of a node is the sum of the squares of the distances beyond the slack, without the part
+that no move can remove. `measured_load` has the other source of loads.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
 
 import numpy as np
 
-from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, TaskView
+from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, NodeTargets, TaskView
 
 from .memory_load import MemoryLoad
 
@@ -21,12 +21,16 @@ NOTHING = 1e-9
 TIE_DIVISOR = 100
 #: Least scale of the resources other than memory.
 LEAST_SCALE = 0.5
+#: Least scale of memory, as a part of the highest target. A level can be 0.
+LEAST_MEMORY_SCALE = 0.005
+#: Factor between the levels of two nodes, from which no task moves to the fuller one for the load.
+CLEARLY_FULLER = 1.25
 #: Levelling fills a small node at most so far above the cluster's share.
 SMALL_NODE_MARGIN = 0.2
 
 
 class NodeLoadModel(ABC):
-    """Loads of the nodes, and their cost. The cluster's means are those of the usable nodes, which no move changes."""
+    """Loads of the nodes, and their cost. No move changes the loads that the nodes should have."""
 
     def __init__(self, usable: Flags, amounts: Floats) -> None:
         self.usable = usable
@@ -48,7 +52,7 @@ class NodeLoadModel(ABC):
 
     @abstractmethod
     def heights(self, amounts: Floats) -> Floats:
-        """Return how far each node is above the mean with these amounts."""
+        """Return how far each node is above its target with these amounts."""
 
     @abstractmethod
     def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
@@ -82,30 +86,71 @@ class ReservedLoad(NodeLoadModel):
     Args:
         nodes: Node table.
         usable: Nodes that count.
-        slack: Allowed distance from the mean, >= 0.
+        slack: Allowed distance from the level, >= 0.
         memory: Source of the memory of nodes and tasks.
         taken: Memory that the tasks of each node take.
+        targets: What the nodes should hold; by default the cluster's mean.
     """
 
-    def __init__(self, nodes: NodeTable, usable: Flags, slack: float, memory: MemoryLoad, taken: Floats) -> None:
+    def __init__(
+        self,
+        nodes: NodeTable,
+        usable: Flags,
+        slack: float,
+        memory: MemoryLoad,
+        taken: Floats,
+        targets: NodeTargets | None = None,
+    ) -> None:
         self._memory, self._slack = memory, slack
         self._kinds = list_other_kinds(nodes)
-        sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
+        sizes = self.sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
         amounts = np.array([taken, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
+        shares, levels = targets or NodeTargets.of_mean(amounts, sizes * usable)
+        scales = np.tile(levels.max(axis=0, initial=LEAST_SCALE), (len(sizes), 1))
+        scales[0] = np.maximum(levels[0], LEAST_MEMORY_SCALE * shares[0].max(initial=1e-16))
         counts = usable & (sizes > 0)
-        means = (amounts * counts).sum(axis=1) / np.maximum((sizes * counts).sum(axis=1), 1.0)
-        scales = np.array(find_scales(means.tolist()))[:, None]
-        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * means[:, None] / scales
+        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * levels / scales
+        self._target_offsets = counts * shares / scales
+        #: The distances that cost nothing, on the nodes that immovable load alone fills above their level.
+        self._tolerated = self._find_tolerated(amounts, nodes.guests) if (shares > levels).any() else None
+        #: The higher one of each node's levels of memory and CPU.
+        self._fullness = levels[:2].max(axis=0)
         super().__init__(usable, amounts)
 
+    def _find_tolerated(self, amounts: Floats, guests: Counts) -> Floats:
+        targets, is_above = self._target_offsets, self._target_offsets > self._offsets
+        if 2 * guests[is_above.any(axis=0)].sum() < guests.sum():
+            # A small task beside a database is not worth a restart. A further one there has its full cost.
+            targets = (amounts * self._factors).clip(targets, (1 + self._slack) * targets)
+        tolerated: Floats = is_above * (targets - self._offsets)
+        return tolerated
+
     def heights(self, amounts: Floats) -> Floats:
-        found: Floats = (amounts * self._factors - self._offsets).sum(axis=0)
+        found: Floats = (amounts * self._factors - self._target_offsets).sum(axis=0)
         return found
 
     def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
         distances = np.abs(amounts * self._factors.take(nodes, axis=1) - self._offsets.take(nodes, axis=1))
+        if self._tolerated is None:
+            return self._sum_squares(distances, within)
+        tolerated = self._tolerated.take(nodes, axis=1)
+        return self._sum_squares(np.maximum(distances, tolerated), within) - self._sum_squares(tolerated, within)
+
+    def _sum_squares(self, distances: Floats, within: float) -> Floats:
         found: Floats = (np.maximum(distances - self._slack, 0.0) ** 2 + within * distances**2).sum(axis=0)
         return found
+
+    def find_fuller(self, allowed: Flags) -> Flags | None:
+        """Return which nodes should be clearly fuller than an allowed one; None if all have one level.
+
+        `allowed` and the result have a row for each node, and a column for each group.
+        """
+        if not np.ptp(self._fullness[self.usable]):
+            return None
+        fullness = np.broadcast_to(self._fullness[:, None], allowed.shape)
+        lowest = fullness.min(axis=0, where=allowed & self.usable[:, None], initial=np.inf)
+        fuller: Flags = fullness > CLEARLY_FULLER * lowest
+        return fuller
 
     def need(self, group: Group, task: TaskView | None = None) -> Floats:  # noqa: ARG002
         amounts = needed_resources(group)
@@ -116,11 +161,6 @@ def list_other_kinds(nodes: NodeTable) -> tuple[str, ...]:
     """Return the resources beside memory that count for the load."""
     devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
     return ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
-
-
-def find_scales(means: Sequence[float]) -> list[float]:
-    """Return the scale of each resource, from the cluster's shares. Memory is first in both."""
-    return [max(means[0], 1e-18), *[max(LEAST_SCALE, *means)] * (len(means) - 1)]
 
 
 def find_reserves(nodes: NodeTable) -> dict[str, Ints]:

@@ -1,19 +1,25 @@
-"""The cost by which `rebalance` places a task: the rise of the load that its moves would level afterwards."""
+"""The cost by which `rebalance` places a task: the rise of the load that its moves would level afterwards.
+
+The levels of `ReachableLoad` need the rules of all services, which would take too long for each task. A placement uses
+the mean of the group's *peers* instead: the nodes that accept it, without those that a few large tasks fill.
+"""
 
 from collections import deque
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Floats, Group, Ints, NodeTable, Placement, SortKeys, level_nodes
+from swarmlab.plugin import ClusterView, Flags, Floats, Group, Ints, NodeTable, Placement, SortKeys, Term, level_nodes
 
 from ..spread import sort_keys
 from .leveling import spread_branches
 from .measured_load import measure_heat
 from .memory_load import MemoryLoad
-from .node_load import find_scales, free_resources, list_other_kinds, needed_resources, total_resources
+from .node_load import LEAST_SCALE, free_resources, list_other_kinds, needed_resources, total_resources
 
 #: Costs are rounded to so many digits, which are equal on all machines.
 DIGITS = 9
+#: A node is no peer if it is so far above the mean, with tasks that are so many times as large as the others.
+FAR_ABOVE, LARGER = 0.2, 2
 
 
 class PlacingLoad:
@@ -31,12 +37,15 @@ class PlacingLoad:
         sizes = np.array([self._memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
         amounts = np.array([self._memory.used, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
         counts = nodes.ready & (sizes > 0)
+        self._sizes = sizes * counts
         #: What the ready nodes have and use of memory, and of each other kind.
-        self._wholes: list[float] = np.maximum((sizes * counts).sum(axis=1), 1.0).tolist()
+        self._wholes: list[float] = np.maximum(self._sizes.sum(axis=1), 1.0).tolist()
         self._sums: list[float] = (amounts * counts).sum(axis=1).tolist()
         #: The rise is a weighted sum of these rows: 1 / size, its square, and the amount times that square.
         factors = counts / np.maximum(sizes, 1.0)
         self._terms = np.concatenate((factors, factors * factors, factors * factors * amounts))
+        #: {conditions of a group: the nodes that meet them}
+        self._accepting: dict[tuple[str, ...], Flags] = {}
         #: The last groups, with their nodes and keys. The host reads these again one step later, for its records.
         self._last = deque[tuple[str, NodeTable, SortKeys]](maxlen=2)
 
@@ -92,24 +101,47 @@ class PlacingLoad:
         # So the means are the same for all tasks of a service, however many of them one call places.
         missing = 1 - (np.add.reduce(first[1]).item() if np.count_nonzero(first[1]) else 0)
         if not self._by_usage:
-            return (*first, self._find_rise(needs, added, missing), other_tasks)
+            return (*first, self._find_rise(needs, added, self._find_means(group, view, needs, missing)), other_tasks)
         more = 0 if added is None else added
         # `MeasuredLoad` gives each node tasks in proportion to its memory.
         fill = (view.nodes.guests + more + 0.5) * self._terms[0] * self._wholes[0]
         return (*first, self._find_heat(group, view, more, missing), fill.round(DIGITS), other_tasks)
 
-    def _find_rise(self, needs: list[float], added: Ints | None, missing: int) -> Floats:
+    def _find_means(self, group: Group, view: ClusterView, needs: list[float], missing: int) -> list[float]:
+        """Return the mean share of each resource: that of the peers, or the cluster's if the two are close."""
+        rows, conditions = len(needs), view.node_conditions(group)
+        means = [
+            max(need, used + missing * need) / whole
+            for need, used, whole in zip(needs, self._sums, self._wholes, strict=True)
+        ]
+        shares = self._terms[2 * rows] * self._sizes[0]
+        if not len(shares) or not (conditions or shares.item(shares.argmax()) > means[0] + FAR_ABOVE):
+            return means
+        own = view.nodes.tasks_of(group.service)
+        amounts = self._terms[2 * rows :] * self._sizes**2 - np.outer(needs, own)
+        peers = self._find_accepting(conditions, view)
+        is_full = amounts[0] > (means[0] + FAR_ABOVE) * self._sizes[0]
+        guests, others = view.nodes.guests - own, peers & ~is_full
+        mean_task = (amounts[0] @ others + needs[0]) / (guests @ others + 1)
+        peers = peers & ~(is_full & (amounts[0] > LARGER * mean_task * guests))
+        narrow: list[float] = ((amounts @ peers + needs) / np.maximum(self._sizes @ peers, 1.0)).tolist()
+        return narrow if peers.any() and abs(narrow[0] - means[0]) > self._slack * means[0] else means
+
+    def _find_accepting(self, conditions: tuple[str, ...], view: ClusterView) -> Flags:
+        if conditions not in self._accepting:
+            masks = [view.nodes.ready, *(view.holds(Term(node=each, avoid=False)) for each in conditions)]
+            self._accepting[conditions] = np.all(masks, axis=0)
+        return self._accepting[conditions]
+
+    def _find_rise(self, needs: list[float], added: Ints | None, means: list[float]) -> Floats:
         """Return what one more task adds to `ReservedLoad.measure` without a slack, in units of the last digit.
 
         That is the sum of 2 x need / size x ((amount + need / 2) / size - mean) / scale², over the resources.
         """
         rows = len(needs)
-        means = [
-            max(need, used + missing * need) / whole
-            for need, used, whole in zip(needs, self._sums, self._wholes, strict=True)
-        ]
         weights = [0.0] * (3 * rows)
-        for row, scale in enumerate(find_scales(means)):
+        for row in range(rows):
+            scale = max(LEAST_SCALE, *means) if row else max(means[0], 1e-18)
             weight = 2 * 10**DIGITS * needs[row] / scale**2
             weights[row::rows] = -weight * means[row], weight * needs[row] / 2, weight
         rise: Floats = np.dot(weights, self._terms)
@@ -122,8 +154,9 @@ class PlacingLoad:
         nodes, usage = view.nodes, view.usage(group)
         needs = np.array([[usage.need_nano_cpus], [usage.need_memory_bytes]], np.float64) * usage.known.any()
         used, total = np.array([usage.nano_cpus, usage.memory_bytes]), np.array([nodes.cpu_total, nodes.memory_total])
-        means = (used * nodes.ready).sum(axis=1, keepdims=True) + missing * needs
-        means /= np.maximum((total * nodes.ready).sum(axis=1, keepdims=True), 1.0)
+        accepting = self._find_accepting(view.node_conditions(group), view)
+        means = (used * accepting).sum(axis=1, keepdims=True) + missing * needs
+        means /= np.maximum((total * accepting).sum(axis=1, keepdims=True), 1.0)
         before, after = (
             measure_heat((used + tasks * needs) / np.where(total > 0, total, np.inf), means, self._slack)
             for tasks in (added, added + 1)

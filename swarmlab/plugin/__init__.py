@@ -114,6 +114,7 @@ from swarmlab.plugin.placing import SortKeys, fill_nodes, level_nodes, place_in_
 from swarmlab.plugin.plain_cluster import PlainCluster
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
+from swarmlab.plugin.reachable_load import NodeTargets, ReachableLoad
 from swarmlab.plugin.resource_shares import resource_columns, share
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.running_problem import RunningProblem
@@ -181,6 +182,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "NodeState",
     "NodeContents",
     "NodeTable",
+    "NodeTargets",
     "NotFound",
     "PendingEvaluation",
     "Placement",
@@ -238,6 +240,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "NodePower",
     "Option",
     "PowerPlan",
+    "ReachableLoad",
     "Refusals",
     "RunningProblem",
     "Sample",

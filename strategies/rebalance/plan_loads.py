@@ -1,0 +1,110 @@
+"""The loads of the nodes during one plan of `rebalance`, against two sets of targets.
+
+Moves aim at what the movable tasks can reach. The *imbalance* that a plan reports is measured against what all tasks
+could reach, so that it shows what a permission such as `allow=one-replica` would gain.
+"""
+
+from collections.abc import Callable, Collection
+from functools import cached_property
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Flags, Group, NodeTargets, ReachableLoad, ServiceId
+
+from .load_targets import LoadTargets
+from .measured_load import MeasuredLoad, MeasuredRoom
+from .memory_load import MemoryLoad
+from .misplaced_tasks import RestoringPlan
+from .node_load import NOTHING, NodeLoadModel, ReservedLoad
+
+_NONE_STAYS = frozenset[ServiceId]()
+
+
+class PlanLoads:
+    """Finds the loads on the branches of a plan.
+
+    Args:
+        restored: The moves of misplaced tasks, with which the plan begins.
+        group_of: Returns a group of a service.
+        planned: The further services that the plan may have changed. It grows with the plan.
+        slack: Allowed distance from the level.
+        by_usage: Whether measured usage is balanced.
+    """
+
+    def __init__(
+        self,
+        restored: RestoringPlan,
+        group_of: Callable[[ServiceId], Group],
+        planned: Collection[ServiceId],
+        slack: float,
+        *,
+        by_usage: bool,
+    ) -> None:
+        self._restored, self._view, self._group_of = restored, restored.view, group_of
+        self._planned, self._slack = planned, slack
+        self.memory = MemoryLoad(self._view, measures=not by_usage)
+        self.room = MeasuredRoom(restored.state, has_cpu=by_usage) if by_usage or self.memory.is_measured else None
+        self._by_mean = MeasuredLoad(self.room, self.open, slack, self.memory.size) if self.room and by_usage else None
+        #: Caches, by the services that stay.
+        self._reserved: dict[tuple[ClusterView, float, frozenset[ServiceId] | None], ReservedLoad] = {}
+        self._reserved_targets: dict[frozenset[ServiceId], NodeTargets] = {}
+
+    @cached_property
+    def open(self) -> Flags:
+        """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
+        view = self._view
+        usable = view.nodes.ready & ~view.nodes.on_hold
+        found: Flags = np.zeros(len(usable), np.bool_)
+        for service in view.services.values():
+            if (found == usable).all():
+                break
+            if service.mode == "replicated":
+                found |= usable & ReachableLoad.find_accepting(view, self._group_of(service.id))
+        return found
+
+    @cached_property
+    def _targets(self) -> LoadTargets | None:
+        """None if all nodes are near the cluster's mean. That saves most plans the rules of each service."""
+        state = self._restored.state
+        if (self._by_mean or self._read_reserved(state, self._slack, None)).highest_excess <= NOTHING:
+            return None
+        return LoadTargets(state, self.open, self._restored.trigger)
+
+    @cached_property
+    def measured(self) -> MeasuredLoad | None:
+        """The loads that moves level, before the first one, if they are measured."""
+        if self._by_mean and self._targets:
+            return self._by_mean.within_reach(self._targets.reach, self._targets.staying)
+        return self._by_mean
+
+    def reserved(self, branch: ClusterView, *, has_slack: bool = True) -> ReservedLoad:
+        """Return the loads that moves level, if they are not measured."""
+        return self._read_reserved(branch, self._slack * has_slack, self._targets.staying if self._targets else None)
+
+    def reported(self, branch: ClusterView) -> NodeLoadModel:
+        """Return the loads of the imbalance. Measured ones lack the moves for balance."""
+        if self.measured and self._targets and self._targets.staying:
+            return self.measured.within_reach(self._targets.reach, _NONE_STAYS)
+        return self.measured or self._read_reserved(branch, self._slack, _NONE_STAYS if self._targets else None)
+
+    def _read_reserved(self, branch: ClusterView, slack: float, staying: frozenset[ServiceId] | None) -> ReservedLoad:
+        """Return the loads if these services stay. With None, the target is the cluster's mean."""
+        if known := self._reserved.get((branch, slack, staying)):
+            return known
+        view, taken = self._view, self.memory.used.copy()
+        moved = (view.task(task) for task in self._restored.moved)
+        for service in dict.fromkeys((*self._planned, *(task.service for task in moved if task is not None))):
+            if branch is not view:
+                change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
+                taken += change * self.memory.of_task(self._group_of(service))
+        targets = None if staying is None else self._find_reserved_targets(staying)
+        load = ReservedLoad(branch.nodes, self.open, slack, self.memory, taken, targets)
+        self._reserved[branch, slack, staying] = load
+        return load
+
+    def _find_reserved_targets(self, staying: frozenset[ServiceId]) -> NodeTargets:
+        if staying not in self._reserved_targets:
+            assert self._targets is not None
+            load = self._read_reserved(self._restored.state, self._slack, None)
+            self._reserved_targets[staying] = self._targets.find(load.amounts, load.sizes, load.need, staying)
+        return self._reserved_targets[staying]
