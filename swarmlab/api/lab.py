@@ -461,7 +461,7 @@ class NotePart(Value, frozen=True):
 class RebalanceNote(Value, frozen=True):
     """Why tasks do not move, and what would let them. `str` returns the text for users."""
 
-    #: "short-node", "overload", "make-room" or "hidden-move".
+    #: "short-node", "overload", "make-room", "hidden-move" or "failure".
     code: str
     #: What is wrong, such as "w1 stays empty"; empty if the parts say it.
     state: str

@@ -22,6 +22,7 @@ from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.hidden_moves import explain_hidden_moves
+from swarmlab.scheduling.rebalancer.notes import explain_failure
 from swarmlab.scheduling.rebalancer.oscillation import OscillationDetector
 from swarmlab.scheduling.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
 from swarmlab.scheduling.rebalancer.plan_timing import PlanTiming, RebalancerTimer
@@ -228,6 +229,8 @@ class AutomaticPlans:
             or self._triggers.has_pending
         ):
             return ()
+        if failure := self._failure:
+            return (failure,)
         context = term.context(now)
         view = create_view(context, self._host, SlotRules(context))
         short = explain_short_nodes(view, context, self._host, proposers)
@@ -242,18 +245,26 @@ class AutomaticPlans:
         return self._oscillation.is_reversal
 
     def read_advice(self, now: api.Instant) -> api.RebalanceNote | None:
-        """Return the note about the nodes that a step of the owner would refill; none while tasks move."""
-        return None if self._term.executor.is_busy else self._find_short_nodes(now).note
+        """Return the note about a failed proposer, or else about the nodes that a step of the owner would refill."""
+        return self._failure or (None if self._term.executor.is_busy else self._find_short_nodes(now).note)
+
+    @property
+    def _failure(self) -> api.RebalanceNote | None:
+        faults = self._last_plan.faults if self._last_plan else ()
+        return explain_failure(self._host, self._host.registry.proposers, faults)
 
     def _find_short_nodes(self, now: api.Instant) -> ShortNodes:
         term = self._term
+        if self._failure:
+            return ShortNodes()
         if self._found[0] != term.view.version:
             self._found = term.view.version, ShortNodes()
             # A simulation has the note at its end. The status names a conflict of strategies.
             with suppress(PluginError):
                 if self._host.real_time:
                     proposers = self._host.registry.find_proposers()
-                    self._found = term.view.version, find_advice(term.context(now), self._host, proposers)
+                    context = term.context(now)._replace(columns=term.columns)
+                    self._found = term.view.version, find_advice(context, self._host, proposers)
         return self._found[1]
 
     def on_plan_ended(self, execution: PlanExecution, now: api.Instant) -> Iterator[Effect]:

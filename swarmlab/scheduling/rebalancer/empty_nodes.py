@@ -60,6 +60,8 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
         notes.insert(0, f"a replica is missing during a move, since the order is stop-first: {format_names(stopping)}")
     if any(api.to_reason(move.why).code == "budget" for move in vetting.refused):
         notes.append("the settings cluster-moves, service-moves and node-moves are the budgets")
+    if targets.is_cut_short:
+        notes.append("the search for targets has reached its limit, so the other tasks may fit, too")
     notes += (
         f"{api.node_name(node)} still takes new tasks; {format_pause(snapshot, node)} prevents that"
         for node in filter(is_open, nodes)
@@ -87,19 +89,23 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
     targets = TargetSearch(view, checks.rules)
     wanted = {node: [*map(targets.check_alone, moves)] for node, moves in wanted.items()}
     candidates = [node for node in nodes if not _find_duty(node) and not any(move.why for move in wanted[node.id])]
-    obstacles = _SpareSearch(view, targets, candidates, wanted).run()
+    search = _SpareSearch(view, targets, candidates, wanted)
+    obstacles = search.run()
     opting = {each for each in view.services if load_promise(snapshot, each).if_opted_in is not None}
     results = []
     for node in nodes:
         result = _to_result(node, wanted[node.id], _find_duty(node), obstacles.get(node.id))
         services = opting.intersection(move.service for move in wanted[node.id] if result.can_go)
         results.append(replace(result, needs_opt_in=tuple(sorted(services))))
+    notes = [*_write_spare_notes(results, view), *write_shared_note(snapshot, checks.rules)]
+    if obstacles and (search.is_cut_short or targets.is_cut_short):
+        notes.append("the search has reached its limit, so another choice may free more nodes")
     return VettedPlan(
         strategy=api.EMPTY_NODES,
         version=snapshot.version,
         faults=host.caller.pop_faults(),
         scope=scope,
-        notes=(*_write_spare_notes(results, view), *write_shared_note(snapshot, checks.rules)),
+        notes=tuple(notes),
         nodes=tuple(results),
     )
 
@@ -122,6 +128,8 @@ class _SpareSearch:
         self._view, self._targets, self._wanted = view, targets, wanted
         self._places = {node: place for place, node in enumerate(view.nodes.ids)}
         self._order = self._sort(candidates)
+        #: Whether `run` has left out some of the larger sets.
+        self.is_cut_short = True
 
     def run(self) -> dict[api.NodeId, Move]:
         """Return {candidate that has to stay: a move that would have no target}."""
@@ -195,6 +203,7 @@ class _SpareSearch:
         while self._targets.steps < THOROUGH_STEPS and (nodes := next(larger, None)):
             if choice := self._try(nodes):
                 spare, best, larger = nodes, choice, combinations(self._order, len(nodes) + 1)
+        self.is_cut_short = next(larger, None) is not None
         return spare, best
 
     def _try(self, nodes: Sequence[api.NodeId]) -> TargetChoice | None:

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Move
+from swarmlab.plugin import NOT_SEARCHED, Host, Move, Moves
+from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import is_below
 from swarmlab.scheduling.facts.mounts import find_mounted_data, find_shared_writes
 from swarmlab.scheduling.moves import STOP_FIRST, load_promise
@@ -46,6 +47,25 @@ def write_usage_note(view: SchedulerView) -> Iterator[str]:
     )
     if names:
         yield f"no recent sample of the usage, so the memory is estimated: {format_names(names)}"
+
+
+def write_limit_notes(proposers: Sequence[MoveProposer], answers: Sequence[Moves]) -> Iterator[str]:
+    """Yield a note for each proposer that has omitted its search, or cut it short."""
+    for proposer, answer in zip(proposers, answers, strict=True):
+        if answer.proof is not None and answer.proof.goal == NOT_SEARCHED:
+            yield f"{proposer.name} may have missed moves: {answer.proof.why}"
+
+
+def explain_failure(
+    host: Host, proposers: Sequence[MoveProposer], faults: Iterable[api.PluginError]
+) -> api.RebalanceNote | None:
+    """Return a note if a proposer has one of these faults, or is suspended after earlier ones."""
+    errors = {(each.plugin, each.hook): each.error for each in host.caller.breakers if each.state == "open"}
+    errors |= {(fault.plugin, fault.hook): str(fault) for fault in faults}
+    for proposer in proposers:
+        if error := errors.get((proposer.name, proposer.hook)):
+            return api.RebalanceNote.of("failure", f"{proposer.name} has failed, and moves no tasks", error)
+    return None
 
 
 def to_set_flags(*settings: str) -> api.NotePart:

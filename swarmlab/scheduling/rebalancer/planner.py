@@ -9,13 +9,18 @@ from swarmlab import api
 from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Host, Move, Moves, Strategy, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
-from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_parted, find_reunions, list_parted
 from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import RESTING, ExcludedTasks, SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.guards.vetting import MoveVetting
-from swarmlab.scheduling.rebalancer.notes import write_notes, write_shared_note, write_usage_note
+from swarmlab.scheduling.rebalancer.notes import (
+    explain_failure,
+    write_limit_notes,
+    write_notes,
+    write_shared_note,
+    write_usage_note,
+)
 from swarmlab.scheduling.rebalancer.settings import AUTO
 from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, TrialResult, find_short_nodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
@@ -77,9 +82,12 @@ def plan_moves(
             *write_notes(moves, snapshot, rules, context.now),
             *write_shared_note(snapshot, rules),
             *write_usage_note(draft.view),
+            *write_limit_notes(proposers, answers),
         ),
         reads_usage=reads_usage,
     )
+    if failure := explain_failure(host, proposers, plan.faults):
+        return plan._replace(notes=(*plan.notes, str(failure)))
     # Regular plans would repeat these notes in the log.
     if context.trigger.kind in ("drift", "schedule", "repair") or context.trigger.waiting or scope.nodes:
         return plan
@@ -91,9 +99,12 @@ def plan_moves(
 
 def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:
     """Return `explain_short_nodes` for a live cluster as it is."""
-    if join_names(proposers) != QUICK_STRATEGY or sum(map(is_live, context.snapshot.tasks())) > MOST_TASKS:
+    if join_names(proposers) != QUICK_STRATEGY:
         return ShortNodes()
-    return explain_short_nodes(create_view(context, host, SlotRules(context)), context, host, proposers, is_real=True)
+    view = create_view(context, host, SlotRules(context))
+    if view.nodes.tasks.sum() > MOST_TASKS and not view.cost_plugins:
+        return StandstillNotes(view, context, proposers, None).find_blocked()
+    return explain_short_nodes(view, context, host, proposers, is_real=True)
 
 
 def explain_short_nodes(
@@ -118,7 +129,7 @@ def explain_short_nodes(
 
     is_automatic = context.state.settings.find_mode(has_proposers=bool(host.registry.proposers)) == AUTO
     form = "flags" if not (is_real or host.real_time) else "set" if is_automatic else "apply"
-    return find_short_nodes(view.nodes, context, plan, form)
+    return find_short_nodes(view, context, plan, form)
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:

@@ -18,7 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Counts, Flags, Move, NodeTable, Trigger
+from swarmlab.plugin import ClusterView, Counts, Flags, Move, NodeTable, ReachableLoad, Trigger
 from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
@@ -30,6 +30,8 @@ from swarmlab.scheduling.scheduler.object_views import to_service_view
 
 #: A node is short if it has at most this part of its share of the tasks.
 SHORT = 0.75
+#: A node is not short if its reserved share of a resource is so far above the cluster's.
+FULLER = 0.2
 #: Steps are tried in clusters with at most so many tasks, since each takes a plan.
 MOST_TASKS = 500
 #: A suggested folder has the data of at least this part of the services that the commonest one has.
@@ -65,12 +67,27 @@ class _Remedy(NamedTuple):
     shared: tuple[str, ...] = ()
 
 
-def find_shares(nodes: NodeTable, ready: Flags) -> Counts:
-    """Return the guests that each `ready` node should have: an equal part, or that of its memory if that is less."""
-    sizes = np.maximum(nodes.memory_total, 1) * ready
-    parts = np.minimum(sizes / max(1, sizes.sum()), 1 / max(1, ready.sum()))
-    shares: Counts = (parts * nodes.guests[ready].sum()).round().astype(np.int32)
+def find_shares(view: ClusterView, ready: Flags) -> Counts:
+    """Return the guests that each `ready` node should have: an equal part, or that of its memory if that is less.
+
+    Each service is divided among the nodes that accept it. A node that a few large tasks fill has its share.
+    """
+    nodes = view.nodes
+    groups = (view.group_of(each.id) for each in view.services.values() if not each.is_node_bound)
+    sizes = np.array([ready, np.maximum(nodes.memory_total, 1) * ready], np.float64)
+    guests = np.array([nodes.guests, nodes.guests], np.float64)
+    targets = ReachableLoad(view, ready, groups).find_targets(guests, sizes, lambda _, at: (at, np.ones((2, len(at)))))
+    shares: Counts = (targets.shares * sizes).min(axis=0).round().astype(np.int32)
+    for total, free in (nodes.cpu_total, nodes.cpu_free), (nodes.memory_total, nodes.memory_free):
+        mean = (total - free)[ready].sum() / max(1, total[ready].sum())
+        np.minimum(shares, nodes.guests, out=shares, where=total - free > (mean + FULLER) * total)
     return shares
+
+
+def find_low_nodes(nodes: NodeTable) -> Flags:
+    """Return the ready nodes with far fewer tasks than the fullest one. No other node is short."""
+    most = int(nodes.guests[nodes.ready].max(initial=0))
+    return nodes.ready & (nodes.guests <= min(SHORT * most, most - 2))
 
 
 def format_state(names: Sequence[str], has: int, share: int) -> str:
@@ -80,18 +97,17 @@ def format_state(names: Sequence[str], has: int, share: int) -> str:
 
 
 def find_short_nodes(
-    nodes: NodeTable, context: VettingContext, plan: Callable[[VettingContext], TrialResult], form: str
+    view: ClusterView, context: VettingContext, plan: Callable[[VettingContext], TrialResult], form: str
 ) -> ShortNodes:
     """Return the nodes that a step would refill.
 
     Args:
-        nodes: The nodes after the moves of the last plan.
+        view: The cluster after the moves of the last plan.
         context: That of the last plan.
         plan: Makes a plan.
         form: How the owner takes a step: "flags" of a simulation, "set" or "apply".
     """
-    most = int(nodes.guests[nodes.ready].max(initial=0))
-    is_low = nodes.ready & (nodes.guests <= min(SHORT * most, most - 2))
+    nodes, is_low = view.nodes, find_low_nodes(view.nodes)
     if not is_low.any() or nodes.tasks.sum() > MOST_TASKS or not (steps := _list_steps(context)):
         return ShortNodes()
     state = context.state
@@ -120,7 +136,7 @@ def find_short_nodes(
         chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
     names = sorted(nodes.hostnames[at] for at in places)
-    share = max(int(best[places].sum()), int(find_shares(nodes, nodes.ready)[places].sum()))
+    share = max(int(best[places].sum()), int(find_shares(view, nodes.ready)[places].sum()))
     shortage = format_state(names, int(has[places].sum()), share)
     note = api.RebalanceNote.of("short-node", shortage, *join_parts(texts))
     return ShortNodes(tuple(places), note, PlanScope(allow=chosen[-1].allow, shared=chosen[-1].shared), unhelped)

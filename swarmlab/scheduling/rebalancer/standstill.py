@@ -9,7 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals, Trigger
+from swarmlab.plugin import WINDOW, Counts, Flags, Group, Move, Refusals, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA, SHARED_FLAG
 from swarmlab.plugin.nodes import OVERLOADED
@@ -19,7 +19,14 @@ from swarmlab.scheduling.rebalancer.guards.hard_rules import find_broken_rule, f
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, VettingContext
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
-from swarmlab.scheduling.rebalancer.short_nodes import SHORT, ShortNodes, find_shares, format_state
+from swarmlab.scheduling.rebalancer.short_nodes import (
+    MOST_TASKS,
+    SHORT,
+    ShortNodes,
+    find_low_nodes,
+    find_shares,
+    format_state,
+)
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -92,6 +99,32 @@ class StandstillNotes:
         nodes = self._view.nodes
         return nodes.ready & to_usable_flags(nodes.ids, find_unusable_nodes(self._view))
 
+    @cached_property
+    def _shares(self) -> Counts:
+        return find_shares(self._view, self._usable)
+
+    def _list_short(self) -> list[int]:
+        """Return the nodes that are far below their share, by name. Those that no service may use come last."""
+        nodes, guests = self._view.nodes, self._view.nodes.guests
+        is_short = nodes.ready & (guests == 0) & (guests > 1).any()
+        if (find_low_nodes(nodes) & ~is_short).any():
+            is_short |= nodes.ready & (guests <= np.minimum(SHORT * self._shares, self._shares - 2))
+        names = nodes.hostnames if is_short.any() else ()
+        return sorted(np.flatnonzero(is_short).tolist(), key=lambda at: (not self._usable[at], names[at]))
+
+    def find_blocked(self) -> ShortNodes:
+        """Return the emptiest short node if owners could lift an obstacle. That is for clusters above `MOST_TASKS`."""
+        nodes = self._view.nodes
+        if not (short := [at for at in self._list_short() if self._shares[at] > 1]):
+            return ShortNodes()
+        at = min(short, key=lambda place: nodes.guests[place] / self._shares[place])
+        why, blocked = self._explain_short(at, is_unhelped=False)
+        if blocked < self._shares[at] - nodes.guests[at]:
+            return ShortNodes()
+        state = format_state([nodes.hostnames[at]], nodes.guests[at], self._shares[at])
+        limit = f"; above {MOST_TASKS} tasks, only 'swarmlab rebalance plan' shows what a permission would gain"
+        return ShortNodes((at,), api.RebalanceNote.of("short-node", state, *why, limit))
+
     def _with_obstacles(self, note: api.RebalanceNote, short: ShortNodes) -> api.RebalanceNote:
         """Return the note about a step with the obstacles that the step leaves, the larger ones before it."""
         nodes, wider = self._view.nodes, MoveChecks(short.step.widen(self._context))
@@ -111,7 +144,7 @@ class StandstillNotes:
         # Spreading a service brings each node an equal part of its surplus.
         spread = sum(surplus[move] for move in harmless if self._view.services[move.service].replicas > 1)
         refilled = nodes.guests[at] + spread // self._usable.sum()
-        is_needless = ONE_REPLICA in short.step.allow and refilled >= SHORT * find_shares(nodes, self._usable)[at]
+        is_needless = ONE_REPLICA in short.step.allow and refilled >= SHORT * self._shares[at]
         step = () if spread and is_needless else note.parts
         clauses = self._join(larger, surplus), step, self._join(smaller, surplus)
         note = api.RebalanceNote.of(note.code, note.state, *join_parts(filter(None, clauses)))
@@ -143,19 +176,15 @@ class StandstillNotes:
 
     def _write_short(self, tried: ShortNodes) -> Iterator[api.RebalanceNote]:
         nodes, guests, found = self._view.nodes, self._view.nodes.guests, dict[NoteParts, list[int]]()
-        shares, blocked = find_shares(nodes, self._usable), dict[NoteParts, int]()
-        is_short = nodes.ready & ((guests == 0) | (guests <= np.minimum(SHORT * shares, shares - 2)))
-        is_short &= (guests > 1).any()
-        names = nodes.hostnames if is_short.any() else ()
-        short = [at for at in np.flatnonzero(is_short).tolist() if at not in tried.places]
-        short.sort(key=lambda at: (not self._usable[at], names[at]))
+        blocked, short = dict[NoteParts, int](), [at for at in self._list_short() if at not in tried.places]
+        names = nodes.hostnames if short else ()
         for at in short[:MOST_NOTES]:
             why, tasks = self._explain_short(at, is_unhelped=at in tried.unhelped)
             found.setdefault(why, []).append(at)
             blocked[why] = tasks
         for why, places in found.items():
             if why:
-                state = format_state([names[at] for at in places], guests[places].sum(), shares[places].sum())
+                state = format_state([names[at] for at in places], guests[places].sum(), self._shares[places].sum())
                 yield replace(api.RebalanceNote.of("short-node", state, *why), blocked_tasks=blocked[why])
         if any(found) and (further := short[MOST_NOTES:]):
             state = "short" if guests[further].any() else "empty"

@@ -51,6 +51,10 @@ class TargetSearch:
         self._cpu, self._memory = (int(each.max(initial=1)) for each in (nodes.cpu_total, nodes.memory_total))
         #: How often the nodes were filtered for a task: a measure of the work so far.
         self.steps = 0
+        #: Whether a packing has failed without trying all targets.
+        self.is_cut_short = False
+        #: Whether a task has run out of its `MAX_TARGETS`, and had more.
+        self._has_left_out = False
         #: {task: the node that is tried first, unless tasks spread}
         self.hints: dict[api.TaskId, int] = {}
 
@@ -126,6 +130,7 @@ class TargetSearch:
             else:
                 del stack[-1], made[-1:]
                 backtracks += 1
+        self.is_cut_short |= backtracks >= MAX_BACKTRACKS or self._has_left_out
         return None
 
     def _find_steps(
@@ -151,6 +156,7 @@ class TargetSearch:
             made = replace(move, to=nodes.ids[place])
             if not find_broken_rule(view, made, may_part=(move.source,)):
                 yield TargetChoice(view.after(Moves(moves=(made,))), (made,))
+        self._has_left_out |= len(places) > MAX_TARGETS
 
     def _find_targets(self, view: SchedulerView, group: Group, emptied: Flags) -> Ints:
         allowed = (view.move_capacity(group) > 0) & ~emptied

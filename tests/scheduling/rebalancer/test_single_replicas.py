@@ -82,14 +82,15 @@ def test_the_note_has_both_steps_if_only_together_they_bring_a_task():
         mount(cluster, name, f"/srv/nas/{name}")
     context = cluster.manager._rebalancer.term.context(cluster.events.now)
     guests, ready = np.array([9, 9, 5]), np.ones(3, bool)
-    nodes = SimpleNamespace(guests=guests, tasks=guests, ready=ready, memory_total=1 * ready, hostnames="abc")
+    nodes = SimpleNamespace(guests=guests, tasks=guests, ready=ready, hostnames="abc")
+    nodes.cpu_total = nodes.cpu_free = nodes.memory_total = nodes.memory_free = 1 * ready
 
     def plan(wider):
         has_both = bool(wider.state.settings.allow and wider.state.settings.shared)
         return TrialResult((), guests + has_both * np.array([-1, 0, 1]))
 
     assert "allow=one-replica shared=/srv/nas' would move 1 task there" in str(
-        find_short_nodes(nodes, context, plan, "set").note
+        find_short_nodes(SimpleNamespace(nodes=nodes, services={}), context, plan, "set").note
     )
 
 
