@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from size_limits import SAMPLES, with_tiny
 
 from swarmlab.plugin import LocalSearch, SearchProblem
 from swarmlab.testing import SchedulerHarness, a_node, a_service
@@ -19,3 +20,23 @@ def test_a_swap_must_fit_on_both_nodes(cpus, wanted, order):
     search = LocalSearch(problem, start, steps=100)
     search.finish(search.descend())
     assert search.best.tolist() == wanted[::order]
+
+
+@pytest.mark.search(6)
+@with_tiny(SAMPLES)
+def test_a_callback_always_gets_a_task_to_send(seed):
+    """Two nodes have nothing to give, and the third has all tasks. Any load is even at three tasks."""
+    services = [a_service(f"s{at}", 1) for at in range(30)]
+    view = SchedulerHarness([a_node(f"n{at:02}") for at in range(12)], services).seen()
+    problem, fixed = SearchProblem.of([*map(view.group_of, view.services)], view), np.array([50, 50] + [0] * 10)
+    problem.loads, problem.node_cost = [np.ones(30)], lambda nodes, load, _: (fixed[nodes] + load[0] - 3) ** 2
+    start = np.zeros((12, 30), np.int32)
+    start[2] = 1
+    search = LocalSearch(problem, start, steps=1000, seed=seed)
+
+    def accepts(source, sent, target, returned):
+        assert search.state.counts[source, :-1][sent] == 1
+        return True
+
+    search.finish(search.descend(accepts, heights=lambda load: fixed + load[0] - 3))
+    assert search.best.sum(axis=1).tolist() == [0, 0] + [3] * 10

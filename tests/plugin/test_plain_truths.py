@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.measures import ADVISORY
@@ -53,6 +54,7 @@ WORKLOADS = [
 
 @pytest.mark.search(3)
 @pytest.mark.parametrize("workload", WORKLOADS)
+@with_tiny(SHORTCUTS)
 def test_both_forms_have_the_same_decisions_and_metrics(seed, workload, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "stack.yml").write_text(STACK)

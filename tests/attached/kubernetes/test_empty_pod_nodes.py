@@ -9,6 +9,7 @@ from attached.kubernetes.move_harness import MoveHarness
 from attached.kubernetes.move_witness import budget
 from attached.kubernetes.test_preferred_moves import ON_SPOT, running, zones
 from kubernetes_builders import ZONE, deployment, node, pod
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.scheduling.rebalancer import empty_nodes
@@ -118,7 +119,8 @@ def test_the_other_rules_hold_without_gates() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_small_clusters_give_up_the_most_nodes_and_these_get_empty(seed: int) -> None:
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
+def test_small_clusters_give_up_the_most_nodes_and_these_get_empty(seed: int, size_limits: dict) -> None:
     """The reference tries all sets of nodes, and all targets."""
     rng = random.Random(seed)
     free = {f"n{number}": rng.choice((8, 10, 12)) for number in range(6)}
@@ -143,9 +145,13 @@ def test_small_clusters_give_up_the_most_nodes_and_these_get_empty(seed: int) ->
             for way in product(free.keys() - nodes, repeat=len(moved))
         )
 
-    spare = spare_of(harness.plan(spare=True))
-    assert not any(map(can_go, combinations(free, len(spare) + 1)))
-    harness.apply(empty=spare)
+    def is_cut_short(plan: api.RebalancePlan) -> bool:
+        return bool(size_limits) and "has reached its limit" in str(plan.notes)
+
+    spare = spare_of(plan := harness.plan(spare=True))
+    assert can_go(spare)
+    assert is_cut_short(plan) or not any(map(can_go, combinations(free, len(spare) + 1)))
+    plan = harness.apply(empty=spare)
     harness.run(120)
-    assert not {each["spec"]["nodeName"] for each in harness.model.all("Pod")} & set(spare)
+    assert is_cut_short(plan) or not {each["spec"]["nodeName"] for each in harness.model.all("Pod")} & set(spare)
     assert not harness.model.harms

@@ -5,6 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.measured_load import MeasuredLoad
 from swarmlab_strategies.rebalance.move_reasons import MoveReasons
 from swarmlab_strategies.rebalance.strategy import Rebalance
@@ -46,6 +47,7 @@ def test_levelling_overloads_no_node(run, use):
 
 
 @pytest.mark.search(8)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_a_skipped_search_would_have_found_nothing(run, seed, monkeypatch):
     rng = random.Random(seed)
     workload = {

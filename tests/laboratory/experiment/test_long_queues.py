@@ -4,6 +4,7 @@ import random
 
 import numpy as np
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
@@ -107,11 +108,13 @@ def test_schedules_are_equal_without_shortcuts(queue, strategy, seed, table, com
 @pytest.mark.search(1)
 @pytest.mark.parametrize("queue", ["", "easy"])
 @pytest.mark.parametrize("strategy", ["kube", "lasting", "fgd", "offers", "gpu-clustering", "nilas", "usage-aware"])
+@with_tiny(SHORTCUTS)
 def test_schedules_of_strategies_with_caches_are_equal(queue, strategy, seed, table, compare):
     assert compare(table(HEAD, *random_jobs(random.Random(seed))), CLUSTER, strategy, queue=queue) <= 1
 
 
 @pytest.mark.search(3)
+@with_tiny(SHORTCUTS)
 def test_renewed_reservations_equal_single_ones(seed, table, monkeypatch):
     rng, reservations = random.Random(seed), []
 

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
+from size_limits import SHORTCUTS, with_tiny
 from swarmlab_plugins import affinity
 
 from swarmlab import api
@@ -183,6 +184,7 @@ def play(seed):
 
 
 @pytest.mark.search(60, quick=10)
+@with_tiny(SHORTCUTS)
 def test_the_fast_way_decides_as_the_obvious_loop(seed, monkeypatch):
     monkeypatch.setattr(plain_calls, "LEAST_SHARING", 1)
     monkeypatch.setattr(look_ahead, "MOST_ENTRIES", random.Random(seed).choice([30, 200_000]))

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Limit, Move, Refusals, hookimpl
@@ -188,6 +189,7 @@ def test_careless_moves_break_no_hard_rule(seed):
 
 
 @pytest.mark.search(8)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_no_rule_stays_broken_after_an_election(seed):
     rules = RandomRules(seed, lambda view, nodes, trigger: move_carelessly(view, nodes) * (trigger.kind == "manual"))
     for number in range(8):

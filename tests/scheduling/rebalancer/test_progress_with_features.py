@@ -13,6 +13,7 @@ import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 from msgspec.structs import replace
 from progress_judge import ProgressJudge
+from size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import RandomDuration
@@ -272,5 +273,6 @@ class RandomFeatures:
 
 @pytest.mark.search(12)
 @pytest.mark.parametrize("strategy", OWN_FEATURES)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_no_useful_move_is_left(strategy, seed):
     RandomFeatures(strategy, seed).play()

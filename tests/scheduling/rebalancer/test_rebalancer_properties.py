@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from move_invariants import ScenarioRun, run_watched_scenario
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import HOUR, SECOND, InvalidSpec, node_name
 from swarmlab.plugin import Host
@@ -85,6 +86,7 @@ def test_no_budget_no_exclusion_and_no_replica_is_violated(
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_ten_times_faster_cycles_keep_the_budgets(tmp_path: Path, seed: int) -> None:
     _play(tmp_path, _random_scenario(random.Random(seed), "100ms"), seed)
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.sim import run_scenario
 
@@ -31,6 +32,7 @@ def moves_of(records: list[dict[str, Any]]) -> int:
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_a_node_dies_and_returns_and_every_service_is_level_with_the_fewest_moves(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     count = rng.randint(3, 6)
@@ -79,6 +81,7 @@ until: 60s
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_however_tight_it_is_the_moves_come_to_an_end(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     count = rng.randint(3, 5)

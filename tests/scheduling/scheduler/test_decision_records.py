@@ -5,6 +5,7 @@ from collections import Counter
 
 import msgspec
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import NodeId, NodeState, Service, Task, TaskId, TaskState
 from swarmlab.plugin import Group, Host, NodeTable, Refusals, hookimpl, with_default_plugins
@@ -61,6 +62,7 @@ def random_service(rng: random.Random, name: str) -> tuple[Service, list[Task]]:
 
 @pytest.mark.parametrize("strategy", ORDERED)
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS)
 def test_a_decision_can_be_derived_from_its_record(strategy: str, seed: int) -> None:
     """The record is decoded from its bytes. The counts derived from it are those in the store."""
     rng = random.Random(f"{strategy}/{seed}")

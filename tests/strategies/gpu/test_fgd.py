@@ -4,6 +4,7 @@ import random
 
 import numpy as np
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 from swarmlab_strategies.gpu.fgd import Fgd, TypicalTask, TypicalWorkload, parse_typical_tasks
 
 from swarmlab.api import (
@@ -73,6 +74,7 @@ def test_an_example_by_hand() -> None:
 
 @pytest.mark.parametrize("steps", [0, 100])
 @pytest.mark.search(2)
+@with_tiny(SHORTCUTS)
 def test_it_goes_where_fragmentation_grows_least(steps: int, seed: int) -> None:
     """Node and device equal the best of all choices, while one strategy instance is used for a series of states."""
     rng = random.Random(seed)
@@ -249,6 +251,7 @@ def test_the_published_dot_product_takes_the_smallest_by_the_largest_node() -> N
 
 
 @pytest.mark.search(2)
+@with_tiny(SHORTCUTS)
 def test_the_cache_of_best_fit_follows_changes(seed: int) -> None:
     """An instance that saw several branches returns the same scores as a new one."""
     rng = random.Random(seed)

@@ -5,6 +5,7 @@ import random
 
 import numpy as np
 import pytest
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.gpu.offers import OffersStrategy
 from swarmlab_strategies.gpu.share_prices import LEVELS, price_room
 from swarmlab_strategies.gpu.typical_tasks import SizedTask, parse_typical_tasks
@@ -144,6 +145,7 @@ def test_a_drained_node_offers_no_room():
 
 @pytest.mark.parametrize("strategy", ["offers", "fgd-evolved"])
 @pytest.mark.search(4)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_cached_tables_give_the_scores_of_a_new_strategy(strategy, seed):
     """Tasks and nodes come and go, also nodes with more devices than any before."""
     rng = random.Random(seed)

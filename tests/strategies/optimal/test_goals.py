@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 from test_optimal_moves import arrangements
 
 from swarmlab.api import TaskState
@@ -69,6 +70,7 @@ def load(strategy, goal, **parameters):
 
 @pytest.mark.parametrize("goal", GOALS)
 @pytest.mark.search(4)
+@with_tiny(SHORTCUTS)
 def test_placing_equals_brute_force(goal, seed):
     case = SmallCluster(goal, seed)
     harness = case.start(load("optimal", goal))

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Move, Moves, Placement, Trigger
@@ -138,6 +139,7 @@ def test_no_plan_has_fewer_moves(seed):
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_shared_devices(seed):
     """Two nodes with two devices each. Up to six tasks hold a share or a whole device."""
     rng = random.Random(seed)

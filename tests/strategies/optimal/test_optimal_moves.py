@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 import pytest
+from size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import Host, Moves, PluginError, Proof, Trigger
@@ -111,6 +112,7 @@ def test_moves_equal_brute_force(price: float, seed: int) -> None:
 
 
 @pytest.mark.search(3)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_a_second_run_moves_nothing(seed: int) -> None:
     host = a_host()
     case = Case.drawn(seed)

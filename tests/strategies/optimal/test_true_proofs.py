@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 from test_optimal_moves import arrangements
 
 from swarmlab.api import SECOND
@@ -21,7 +22,8 @@ def first_proof(harness):
 
 @pytest.mark.parametrize("method", ["solver", "list", "swaps"])
 @pytest.mark.search(12)
-def test_no_placement_beats_a_proof(method, seed, monkeypatch):
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
+def test_no_placement_beats_a_proof(method, seed, monkeypatch, size_limits):
     rng = random.Random(seed)
     cpus, needs, counts = (
         np.array([rng.randint(low, high) for _ in range(3)]) for low, high in ((2, 9), (1, 3), (1, 3))
@@ -90,7 +92,7 @@ def test_no_placement_beats_a_proof(method, seed, monkeypatch):
         assert own == best
     else:
         assert proof["why"]
-        assert method == "swaps" or in_team.sum() > 1, "only a quota of several services has no model"
+        assert size_limits or method == "swaps" or in_team.sum() > 1, "only a quota of several services has no model"
     if proof["bound"] is not None:
         assert proof["bound"] <= (best[2] if proof["goal"] == objective else max(best[:2]))
 

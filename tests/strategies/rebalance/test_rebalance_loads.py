@@ -5,6 +5,7 @@ import random
 import numpy as np
 import pytest
 from plain_view import PlainNode, PlainService, PlainView, cluster
+from size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.plugin import Host, Moves, PluginError, TaskState, Trigger
@@ -202,6 +203,7 @@ def test_unequal_nodes_are_levelled_only_as_far_as_the_imbalance_falls(start: li
 
 
 @pytest.mark.search(20)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_unlike_services_get_level_and_stay_where_they_are(seed: int) -> None:
     rng = random.Random(seed)
     count, is_equal = rng.choice([3, 4, 6, 9]), rng.random() < 0.5

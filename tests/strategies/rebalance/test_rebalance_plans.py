@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from plan_checker import PlanChecker, vetted
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Host, Moves, TaskState, Trigger
@@ -64,6 +65,7 @@ def make(harness: SchedulerHarness, moves: Moves) -> None:
 
 @pytest.mark.search(1)
 @pytest.mark.parametrize("strategy", STRATEGIES)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_a_static_load_needs_no_second_run(strategy: str, seed: int) -> None:
     """Strategies that move tasks find 0 moves in the second run, all others in the first."""
     host = Host.load(strategy, ("affinity",), strict=True)
@@ -86,6 +88,7 @@ def test_random_clusters_need_moves() -> None:
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_a_plan_can_be_carried_out_in_its_order(seed: int) -> None:
     """No node is overcommitted while the old task still runs. Only allowed tasks move, and only to allowed nodes."""
     host = Host.load("rebalance", strict=True)
@@ -121,6 +124,7 @@ def test_the_checker_finds_errors() -> None:
 
 
 @pytest.mark.search(15)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_moves_go_only_where_the_scheduler_would_place_them(seed: int) -> None:
     """The hooks of the scheduler confirm that each target has room and no refusal after the earlier moves."""
     host = Host.load("rebalance", ("affinity",), strict=True)
@@ -160,7 +164,7 @@ def test_the_hash_seed_decides_nothing() -> None:
             env={
                 **os.environ,
                 "PYTHONHASHSEED": seed,
-                "PYTHONPATH": os.pathsep.join(map(str, Path(__file__).parents[:2])),
+                "PYTHONPATH": os.pathsep.join(map(str, Path(__file__).parents[:3])),
             },
             capture_output=True,
             check=True,

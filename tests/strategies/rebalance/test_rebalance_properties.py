@@ -4,6 +4,7 @@ import random
 
 import pytest
 from plain_view import PlainNode, PlainService, PlainView, cluster
+from size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.plugin import ServiceId, Trigger
@@ -67,6 +68,7 @@ def test_equal_tasks_are_levelled_with_the_least_number_of_moves(seed: int) -> N
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_nodes_are_relieved_and_every_service_stays_as_level(seed: int) -> None:
     """With the loads of the nodes in the objective: the numbers differ only in their nodes."""
     for case in range(seed, seed + 30):
@@ -119,6 +121,7 @@ def assert_room(view: PlainView) -> None:
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS, SAMPLES)
 def test_there_is_room_for_all_tasks_and_nothing_more_to_gain(seed: int) -> None:
     for case in range(seed, seed + 40):
         view = tight(random.Random(case))

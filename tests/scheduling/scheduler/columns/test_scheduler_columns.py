@@ -10,6 +10,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from msgspec.structs import replace
+from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import (
     MINUTE,
@@ -180,6 +181,7 @@ class ColumnUpdates(RuleBasedStateMachine):
 
 
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS)
 def test_updated_columns_equal_rebuilt_ones(seed: int) -> None:
     run_state_machine_as_test(
         hypothesis.seed(seed)(ColumnUpdates), settings=settings(max_examples=4, stateful_step_count=25)
@@ -275,6 +277,7 @@ def test_the_usage_of_a_branch_matches_its_columns() -> None:
 
 
 @pytest.mark.search(4)
+@with_tiny(SHORTCUTS)
 def test_a_branch_counts_all_placements_before_it_whenever_it_is_read(seed: int) -> None:
     harness = SchedulerHarness(*(a_node(f"n{number}") for number in range(4)), *SERVICES[:2])
     rng = random.Random(seed)

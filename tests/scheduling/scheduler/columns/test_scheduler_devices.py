@@ -5,6 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import PluginError, TaskState, format_generic_resources, generic_amount
 from swarmlab.plugin import (
@@ -90,6 +91,7 @@ def test_a_device_can_be_requested_by_its_own_name() -> None:
     ["spread", "binpack", "random", "best-fit", "gpu-packing", "gpu-clustering", "fgd", "fgd-evolved", "offers"],
 )
 @pytest.mark.search(1)
+@with_tiny(SHORTCUTS)
 def test_no_device_is_given_twice_and_no_task_that_fits_waits(strategy: str, seed: int) -> None:
     """Counted task by task from the assigned devices. The seed is in the error message."""
     rng = random.Random(seed)

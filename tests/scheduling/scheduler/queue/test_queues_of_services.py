@@ -4,6 +4,7 @@ import random
 
 import pytest
 from scheduling.scheduler.queue.job_cluster import JobCluster
+from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Plan, Strategy
@@ -295,6 +296,7 @@ RANDOM_QUEUE = (
 
 
 @pytest.mark.search(6)
+@with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_no_job_is_lost_or_runs_in_part_whatever_fails(seed, tmp_path):
     """`SimCluster` checks that no node is overbooked, and `JobCluster` that no slot runs twice."""
     rng = random.Random(seed)

@@ -1,0 +1,115 @@
+"""The sizes from which the deciding code takes another path, and tiny values with which small clusters take it, too.
+
+A search with `@with_tiny(TABLE, ...)` examines each seed twice: as it is, and with values that the seed draws from
+these tables. It names the tables under which its assertions must hold. Add each new threshold here. Those that only
+a child process reads cannot be set: `cpsat.TANGENTS`, and `FEW_READS` of `plugin_server`.
+"""
+
+import importlib
+import random
+import sys
+
+import pytest
+
+_OPTIMAL, _REBALANCE = "swarmlab_strategies.optimal", "swarmlab_strategies.rebalance"
+_SCHEDULER, _REBALANCER = "swarmlab.scheduling.scheduler", "swarmlab.scheduling.rebalancer"
+_HOSTING = "swarmlab.plugin.hosting"
+
+#: {module: {constant: tiny values}}. These select a faster algorithm or bound a cache, and change no decision.
+SHORTCUTS = {
+    "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2)},
+    f"{_HOSTING}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
+    f"{_HOSTING}.formulas.tracing": {"MOST_RUNS": (1, 3)},
+    f"{_HOSTING}.look_ahead": {"MOST_ENTRIES": (1, 20)},
+    f"{_HOSTING}.plain.node_probe": {"MOST_COLUMNS": (1, 2)},
+    f"{_HOSTING}.plain.plain_calls": {"LEAST_SHARING": (1, 3), "MOST_COSTS": (1, 5), "UNSHARED_CALLS": (1,)},
+    f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
+    f"{_HOSTING}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
+    f"{_HOSTING}.stepwise": {"LEAST_AHEAD": (2,)},
+    f"{_SCHEDULER}.backlog": {"LEAST_BACKLOG": (1, 2)},
+    f"{_SCHEDULER}.branches": {"LIMIT": (1, 5)},
+    f"{_SCHEDULER}.columns.devices": {"FEW": (0, 1)},
+    f"{_SCHEDULER}.columns.node_columns": {"MAX_CACHED": (1, 2)},
+    f"{_SCHEDULER}.columns.node_table": {"FEW": (1, 2)},
+    f"{_SCHEDULER}.columns.node_traits": {"MAX_VALUES": (1, 2)},
+    f"{_SCHEDULER}.columns.task_counts": {"MOST_COLUMNS": (1, 2), "MOST_TOUCHED": (1, 3)},
+    f"{_SCHEDULER}.decision_history": {"FEW": (1, 3)},
+    f"{_SCHEDULER}.object_views": {"MOST_READERS": (1,)},
+    f"{_SCHEDULER}.queue.turn_draft": {"_MOST_BRANCHES": (1, 2)},
+    "swarmlab_strategies.best_fit": {"FEW": (0, 1)},
+    "swarmlab_strategies.gpu.fgd": {"MEMORY": (1, 2)},
+    f"{_OPTIMAL}.search_goals": {"MOST_COUNTS": (500,)},
+}
+#: These divide or sample the work. A result may differ, but the work gets done, and comes to rest.
+SAMPLES = {
+    "swarmlab.plugin.local_search": {
+        "FEWEST": (16, 40),
+        "MOST": (16, 40),
+        "MOST_LISTED": (0,),
+        "LocalSearch.LARGE": (2,),
+    },
+    "swarmlab.scheduling.orchestrator.cleanup": {"BATCH_SIZE": (2,)},
+    f"{_OPTIMAL}.search_phases": {"FEW_TASKS": (1,)},
+    f"{_OPTIMAL}.strategy": {"FEW_CELLS": (0,)},
+    f"{_REBALANCE}.balance_plan": {"MOST_TASKS": (1,), "MOST_NODES": (1,)},
+    f"{_REBALANCE}.measured_search": {"MOST_PAIRS": (1, 30)},
+    f"{_REBALANCER}.short_nodes": {"MOST_TASKS": (1,)},
+}
+#: These cut a search or a round short. A result may be worse, but it breaks no rule, and claims no false proof.
+CUTS = {
+    "swarmlab.plugin.local_search": {"SETS": (1,)},
+    "swarmlab.plugin.reachable_load": {"PASSES": (1,)},
+    "swarmlab.scheduling.orchestrator.orchestrator": {"MOST_NEW_TASKS": (1, 3)},
+    "swarmlab_strategies.gpu.offers": {"MOST_SHAPES": (1, 2), "MOST_CONSTRAINTS": (1,), "SAMPLED_NODES": (1,)},
+    "swarmlab_strategies.gpu.share_prices": {"MOST_SHARES": (1,), "STEPS": (1,)},
+    f"{_OPTIMAL}.room_search": {"TRIES": (1, 3), "SETS": (1, 2)},
+    f"{_OPTIMAL}.search_phases": {"MOST_PAIRS": (1, 8, 30)},
+    f"{_OPTIMAL}.strategy": {"GROUPS": (1, 2), "CELLS_PER_EFFORT": (10,)},
+    f"{_REBALANCE}.balance_plan": {"PASSES": (1,), "TRIES": (1, 2)},
+    f"{_REBALANCE}.balance_search": {"STEPS": (1, 5), "STEPS_EACH": (0,)},
+    f"{_REBALANCE}.misplaced_tasks": {"PASSES": (1,)},
+    f"{_REBALANCER}.empty_nodes": {"THOROUGH_STEPS": (1, 10), "THOROUGH_NODES": (1,)},
+    f"{_REBALANCER}.guards.hard_rules": {"MOST_PARTNERS": (1,)},
+    f"{_REBALANCER}.guards.vetting": {"DETOURS": (0, 1), "BUDGET_PASSES": (1,)},
+    f"{_REBALANCER}.planner": {"MOST_CALLS": (1, 2), "MOST_REUNIONS": (1,)},
+    f"{_REBALANCER}.room": {"ATTEMPTS": (1,)},
+    f"{_REBALANCER}.standstill": {"MOST_TRIES": (1,), "MOST_WAITING": (1,)},
+    f"{_REBALANCER}.target_hints": {"STEPS": (1,), "MOST_PAIRS": (1, 30)},
+    f"{_REBALANCER}.target_search": {"MAX_BACKTRACKS": (1, 2), "MAX_TARGETS": (1,)},
+    f"{_SCHEDULER}.queue.job_index": {"MOST_WAITING": (1, 2)},
+    f"{_SCHEDULER}.round_changes": {"MOST_TOGETHER": (2,)},
+}
+#: Chance that a constant gets a tiny value. One path may hide another.
+CHANCE = 0.8
+
+
+def with_tiny(*tables):
+    """Return the decorator of a search."""
+    cases = pytest.mark.parametrize("size_limits", [(), tables], ids=["usual", "tiny"], indirect=True)
+    return lambda test: pytest.mark.usefixtures("size_limits")(cases(test))
+
+
+def set_limit(monkeypatch, module, name, value):
+    """Change a constant, also in the modules of its package that have imported it."""
+    owner = importlib.import_module(module)
+    usual = getattr(owner, name, None)
+    monkeypatch.setattr(f"{module}.{name}", value)
+    if usual is None or usual <= 256:  # Unrelated small integers are one object, too.
+        return
+    for other in list(sys.modules.values()):
+        if getattr(other, "__package__", None) == owner.__package__ and vars(other).get(name) is usual:
+            monkeypatch.setattr(other, name, value)
+
+
+@pytest.fixture
+def size_limits(request, monkeypatch, seed):
+    """Set tiny values of the tables, and return them."""
+    drawn = {}
+    for table in request.param:
+        for module, constants in table.items():
+            for name, values in constants.items():
+                rng = random.Random(f"{seed} {module} {name}")  # A new row changes no other.
+                if rng.random() < CHANCE:
+                    drawn[module, name] = rng.choice(values)
+                    set_limit(monkeypatch, module, name, drawn[module, name])
+    return drawn
