@@ -115,8 +115,8 @@ def test_a_global_task_leaves_the_node_to_the_service_that_it_avoids(seed):
     lab.put("batch", term=f"service!=db{domain}", wait=30, **GLOBAL)
     expected = ["w3"], ["w0", "w1"] if domain else ["w0", "w1", "w2"]
     assert (lab.running("db"), lab.running("batch")) == expected
-    # The rest of a zone is not kept free for a node that is down.
-    for seconds, tasks_too in [(1, True)] if domain else [(1, True), (90, True), (90, False)]:
+    # A global service has no task on a node that is down, so nothing keeps its zone free.
+    for seconds, tasks_too in [(1, True)] if domain and mode else [(1, True), (90, True), (90, False)]:
         lab.reboot("w3", seconds, tasks_too=tasks_too)
         lab.run(60)
         assert (lab.running("db"), lab.running("batch")) == expected, (seconds, tasks_too)
@@ -169,3 +169,26 @@ def test_partners_that_are_scaled_down_together_stay_together(seed):
     lab.run(20)
     assert len(lab.running("db")) == 1
     assert lab.running("db") == lab.running("web")
+
+
+def test_a_zone_stays_free_for_ten_minutes_of_an_outage():
+    lab = AffinityHarness(4)
+    lab.put("db", on="w3")
+    lab.put("batch", term="service!=db domain=engine.labels.zone", **GLOBAL)
+    lab.cluster.kill_worker("w3")
+    lab.run(590)
+    assert lab.running("batch") == ["w0", "w1"]
+    lab.run(60)
+    assert lab.running("batch") == ["w0", "w1", "w2"]
+
+
+@pytest.mark.parametrize("model", [CRASHES, REJECTS], ids=["crashes", "rejects"])
+def test_the_next_update_does_not_force_a_partner_back_to_its_faulty_node(model):
+    lab = AffinityHarness()
+    lab.put("db")
+    lab.put("web", 2, "service==db")
+    [faulty] = lab.running("db")
+    lab.models["db", faulty] = model
+    lab.put("db", cpus=1, wait=400)
+    lab.put("db", cpus=2)
+    assert lab.cluster.view.by_name(api.Service, "db").update_status.state is api.UpdateState.COMPLETED

@@ -218,3 +218,14 @@ def test_a_global_job_names_the_rules_of_its_excluded_nodes(cluster):
     result = cluster.run("service create --wait --name patch --mode global-job --affinity service!=db v1")
     assert result.code == 0
     assert result.err.splitlines()[-1] == "patch: 1 of 1 tasks complete; 1 node excluded (must be apart from db)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("memory", "rules", "expected"), [("1G", [], 0), ("9G", [], 3), ("1G", ["node.id==x"], 3)])
+def test_a_job_may_wait_for_the_capacity_of_another(cluster, tmp_path, memory, rules, expected):
+    for name in "ab":
+        cluster.model(f"s_{name}", "box:1", run="50s")
+    job = {"mode": "replicated-job", "replicas": 2, "resources": {"reservations": {"cpus": "3"}}}
+    other = {"resources": {"reservations": {"cpus": "3", "memory": memory}}, "placement": {"constraints": rules}}
+    code, seconds = measure(cluster, write_stack(tmp_path, a=job, b=job | other))
+    assert (code, seconds < 45) == (expected, bool(expected))

@@ -222,7 +222,28 @@ async def _first_deployed(
     starts = list_first_starts(tasks)
     for name in parts.keys() & {task.service_id for task in tasks if task.status.state is api.TaskState.FAILED}:
         parts[name] = parts[name]._replace(milestones={**starts, **parts[name].milestones})
+    for name, look in parts.items():
+        releasing = list_milestones(await _find_releasing(client, look.delayed_tasks, tasks))
+        parts[name] = look._replace(milestones={**releasing, **look.milestones})
     return first._replace(blocked_tasks=await find_blocked(client, tasks), parts=parts)
+
+
+async def _find_releasing(client: Client, late: Sequence[api.Task], tasks: Sequence[api.Task]) -> list[api.Task]:
+    """Return the tasks of jobs, and the stopping ones, whose end may free a node for a pending one of `late`."""
+    from swarmlab.scheduling.facts.task_states import reservations, waits_for_room
+
+    ending = [task for task in tasks if task.job_iteration is not None or _is_leaving(task)]
+    if not ending or (pending := next(filter(waits_for_room, late), None)) is None:
+        return []
+    from swarmlab.scheduling.facts.constraint import meets_constraints  # A slow import.
+
+    wanted, suitable = reservations(pending.spec), set[api.NodeId]()
+    for node in await client.list_nodes():
+        total = (node.description.resources if node.description else None) or api.Resources()
+        is_large_enough = wanted.nano_cpus <= total.nano_cpus and wanted.memory_bytes <= total.memory_bytes
+        if is_large_enough and meets_constraints(pending.spec, node):
+            suitable.add(node.id)
+    return [task for task in ending if task.node_id in suitable]
 
 
 async def service_converged(

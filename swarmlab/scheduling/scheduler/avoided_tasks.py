@@ -10,11 +10,21 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Term
-from swarmlab.scheduling.facts.task_states import created_at, has_stopped, is_excluded, is_failover, is_live
+from swarmlab.scheduling.facts.task_states import (
+    created_at,
+    has_stopped,
+    is_excluded,
+    is_failover,
+    is_live,
+    node_is_lost,
+)
 from swarmlab.scheduling.scheduler import affinity, filters
 from swarmlab.scheduling.scheduler.awaited_tasks import LONGEST_WAIT, find_former_place, will_take
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: How long the domain of a node that is down stays free for the pending task that ran there.
+_LONGEST_OUTAGE = api.Duration(10 * api.MINUTE)
 
 
 def list_rivals(group: Group, view: SchedulerView) -> Iterator[tuple[api.ServiceId, Term]]:
@@ -52,6 +62,8 @@ def _find_needed_nodes(
             needed[filters.allowed_nodes(group, view.table) if place is None else place] = True
         elif place is not None and not has_stopped(task):
             refusing.add(place)
+            if node_is_lost(view.snapshot.node(view.nodes.ids[place])):
+                needed[place] |= view.now < api.after(created_at(task), _LONGEST_OUTAGE)
     for place in sorted(refusing):
         needed[place] |= will_take(view, group, place)
     return needed

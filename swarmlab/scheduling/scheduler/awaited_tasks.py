@@ -4,6 +4,7 @@ Each is offered first, and only the nodes that suit these followers. If that fai
 A scale-down keeps the replicas that would be awaited in this way.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -24,6 +25,7 @@ from swarmlab.plugin import (
     format_term,
     read_only,
 )
+from swarmlab.scheduling.facts.service_health import LOOP
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler import affinity
@@ -79,8 +81,11 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             break
         followers = np.sum([each.followers for each in unmet], axis=0)
         is_reliable = view.nodes.failures_of(group) < FAILURES
-        if view.capacity(group)[is_reliable].any():
+        is_reliable &= ~view.table.base.to_flags(_list_abandoned_nodes(task, view))
+        faulty = []
+        if followers[~is_reliable].any() and view.capacity(group)[is_reliable].any():
             followers = followers * is_reliable  # They gain nothing from a partner that does not run.
+            faulty.append(Refusals(read_only(~is_reliable), "it has failed repeatedly", plugin=unmet[0].choice.plugin))
         reached = followers * view.capacity(group)
         place, former = int(reached.argmax()), find_former_place(task, view)
         if former is not None and reached[former]:
@@ -90,9 +95,19 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             continue
         if reached[place]:
             refusals = [_refuse_others(each, place, view) for each in unmet if each.followers[place]]
-            awaited.append(AwaitedTask(batch, task, refusals))
+            awaited.append(AwaitedTask(batch, task, [*refusals, *faulty]))
             view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
+        elif faulty:
+            awaited.append(AwaitedTask(batch, task, faulty))  # The score of the followers would draw it back.
     return view
+
+
+def _list_abandoned_nodes(task: api.Task, view: SchedulerView) -> list[api.NodeId]:
+    """Return the nodes that the slot has left after a crash loop. Recent failures count only for one version."""
+    earlier = [each for each in tasks_at(view.snapshot, SlotKey(task.service_id, task.slot)) if each.node_id]
+    failed = (each for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED))
+    counts = Counter(each.node_id for each in failed)
+    return [node for node, count in counts.items() if count >= LOOP and node != earlier[-1].node_id]
 
 
 def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:

@@ -287,7 +287,7 @@ class Scheduler:
         if service not in self.current_view(self._view or view, now).dependents:
             return {}
         tasks = filter(None, map(view.task, sorted(leaving)))
-        others = [task.id for task in tasks if task.service_id != service and _is_on_node(task, view)]
+        others = [task.id for task in tasks if _is_on_node(task, view)]
         return weigh_replicas(service, nodes, self.current_view(view, now).without_tasks(others))
 
     def current_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
