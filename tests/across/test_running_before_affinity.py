@@ -12,6 +12,9 @@ from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.avoided_tasks import find_held_back
+from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.cluster import CommitModel
 from swarmlab.sim.executor import TaskModel
@@ -192,3 +195,42 @@ def test_the_next_update_does_not_force_a_partner_back_to_its_faulty_node(model)
     lab.put("db", cpus=1, wait=400)
     lab.put("db", cpus=2)
     assert lab.cluster.view.by_name(api.Service, "db").update_status.state is api.UpdateState.COMPLETED
+
+
+def test_followers_that_are_being_removed_need_no_replica():
+    lab = AffinityHarness(2)
+    lab.put("db", 2)
+    lab.put("web", 2, "service==db", on="w1", cpus=3)
+    scheduler, view, now = Scheduler(lab.cluster.host, random.Random(0)), lab.cluster.view, lab.cluster.events.now
+    [needed] = (task for task in lab.tasks("db") if lab.node_of(task) == "w1")
+    nodes = {task.slot: task.node_id for task in lab.tasks("db")}
+    assert scheduler.weigh_replicas(needed.service_id, nodes, [], view, now) == {needed.slot: 1}
+    assert scheduler.weigh_replicas(needed.service_id, nodes, [task.id for task in lab.tasks("web")], view, now) == {}
+
+
+@pytest.mark.parametrize(("seconds", "held"), [(59, 1), (60, 0)])
+def test_a_task_that_is_never_allocated_holds_its_node_for_a_minute(seconds, held):
+    lab, snapshots = AffinityHarness(2), []
+    lab.put("batch", term="service!=db", **GLOBAL)
+    lab.cluster.subscribe(lambda event: snapshots.append(event.view))
+    lab.put("db", on="w1")
+    [db], tasks = lab.tasks("db"), list(lab.tasks("batch"))
+    snapshot = next(each for each in snapshots if each.task(db.id))
+    view = Scheduler(lab.cluster.host, random.Random(0)).current_view(
+        snapshot, db.meta.created_at + api.seconds(seconds)
+    )
+    assert len(find_held_back(view.group_of("batch"), tasks, view, ())) == held
+
+
+@pytest.mark.parametrize(
+    ("term", "priority", "count", "goes_first"),
+    [("!=db", 0, 2, True), ("!=db", 1, 1, True), ("!=db", -1, 1, False), ("!=db", 0, 3, False), ("==db", 0, 1, False)],
+)
+def test_a_smaller_service_goes_before_the_global_one_that_avoids_it(term, priority, count, goes_first):
+    lab = AffinityHarness()
+    lab.put("db", 0)
+    lab.put("batch", 0, f"service{term}")
+    view = Scheduler(lab.cluster.host, random.Random(0)).current_view(lab.cluster.view, lab.cluster.events.now)
+    db = replace(view.group_of("db", count), priority=priority)
+    smaller, _ = find_smaller_rivals([view.group_of("batch", 3)], [db], view, has_gangs=False)
+    assert (db.id in smaller) == goes_first
