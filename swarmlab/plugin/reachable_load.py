@@ -90,7 +90,7 @@ class ReachableLoad:
         """
         pools = []
         for groups in self._pools.values():
-            tasks = [found for group in groups if (found := read_tasks(group, self._places[group.service]))]
+            tasks = [own for group in groups if (own := read_tasks(group, self._places[group.service]))]
             if tasks:
                 places, needs = map(np.hstack, zip(*tasks, strict=True))
                 pools.append((self.accepting[groups[0].service], places, needs))
