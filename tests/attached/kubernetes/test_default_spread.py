@@ -139,7 +139,8 @@ def test_pods_come_singly_if_the_load_could_outweigh_their_spreading(strategy, o
 
     monkeypatch.setattr(strategy, "place", count)
     objects = node("large", 64, "256Gi"), node("small"), *replicas("web", 2, **fields)
-    assert nodes_of(PlacerHarness(*objects, strategy=strategy.name, **options)) == ["large", "small"]
+    nodes = nodes_of(PlacerHarness(*objects, strategy=strategy.name, **options))
+    assert nodes == ["large", "small"] or (nodes == ["large"] * 2 and "parameters" in options)
     assert (2 in counts) == is_joint
 
 

@@ -27,7 +27,7 @@ WHY_NO_GATE = (
     "system or an operator"
 )
 _PERMISSION = (
-    f"the label {MoveRules.ALLOW}={ONE_REPLICA} allows that for one Deployment, and --set "
+    f"the label {MoveRules.ALLOW}={ONE_REPLICA} in its pod template allows that for one Deployment, and --set "
     f"rebalancer.allow={ONE_REPLICA} for all"
 )
 _SINGLE = f"a rollout would replace the only replica, and discard the data in its container; {_PERMISSION}"
