@@ -43,8 +43,8 @@ class ComponentRunner:
     event. New events wait in a queue. So no component is entered twice at once, and the order does not depend on the
     driver.
 
-    `clock` is read once per event. If a component raises an exception, the runner passes it on and accepts no further
-    event, since the state may be half changed. Queued events are dropped.
+    `clock` is read once per event. If a component raises an exception, the runner passes it on, and raises it again for
+    each further event, since the state may be half changed. Queued events are dropped.
     """
 
     def __init__(
@@ -94,10 +94,11 @@ class ComponentRunner:
             self._drain()
 
     def _drain(self) -> None:
+        if isinstance(self._broken, Exception):
+            # Any caller may be the one that ends the process, so each gets the first error.
+            raise self._broken
         if self._broken is not None:
-            # This error may end the process before the first one is reported.
-            message = f"an earlier event failed, so this runner accepts no more: {self._broken}"
-            raise RuntimeError(message) from self._broken
+            raise RuntimeError("an earlier event was interrupted, so this runner accepts no more") from self._broken
         if self._running:
             return
         self._running = True

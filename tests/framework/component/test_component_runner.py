@@ -166,11 +166,11 @@ def test_a_runner_accepts_no_event_after_a_failure() -> None:
     runner = ComponentRunner(
         [FakeComponent("a", calls), FailingComponent(), FakeComponent("c", calls)], {}, lambda: NOW
     )
-    with pytest.raises(ZeroDivisionError):
+    with pytest.raises(ZeroDivisionError) as first:
         runner.broadcast(TimerFired("x"))
-    with pytest.raises(RuntimeError, match=r"an earlier event failed, so this runner accepts no more: .+") as later:
+    with pytest.raises(ZeroDivisionError) as later:
         runner.post("c", TimerFired("y"))
-    assert isinstance(later.value.__cause__, ZeroDivisionError)
+    assert later.value is first.value
     assert calls == ["a received x"]
 
 
@@ -216,3 +216,14 @@ def test_a_deferred_event_can_be_removed() -> None:
     runner.flush_deferred()
     runner.broadcast(TimerFired("y"))
     assert calls == ["a received y"]
+
+
+def test_an_interruption_is_not_repeated() -> None:
+    def interrupt() -> Instant:
+        raise KeyboardInterrupt
+
+    runner = ComponentRunner([], {}, interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        runner.broadcast(TimerFired("x"))
+    with pytest.raises(RuntimeError, match="an earlier event was interrupted"):
+        runner.broadcast(TimerFired("y"))

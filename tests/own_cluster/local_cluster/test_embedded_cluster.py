@@ -405,9 +405,26 @@ async def test_a_component_that_fails_ends_the_cluster_with_its_error(
     cluster = EmbeddedCluster(EmbeddedConfig(workers=2, executor=executor))
     monkeypatch.setattr(part, "step", failing(part.step, when))
     errors = await broken(cluster)
-    assert any(str(error).endswith("made for this test") for error in errors), errors
+    assert "made for this test" in {str(error) for error in errors}
     assert children() == set()
     assert entries(temporary) == []
+
+
+async def test_the_first_error_ends_the_cluster_even_if_a_later_event_reports_it(monkeypatch) -> None:
+    async def fail_unnoticed() -> None:
+        async with (
+            asyncio.timeout(PATIENCE_SECONDS),
+            EmbeddedCluster(EmbeddedConfig(workers=1, executor="sim")) as cluster,
+        ):
+            monkeypatch.setattr(Agent, "step", failing(Agent.step, lambda _: True))
+            with pytest.raises(ZeroDivisionError):
+                cluster.daemons["w1"].member.worker._agent.post(TimerFired("first"))
+            await deploy(cluster, spec(1))
+            await asyncio.Event().wait()
+
+    with pytest.raises(Exception) as failure:
+        await fail_unnoticed()
+    assert ExceptionGroup("", [failure.value]).subgroup(ZeroDivisionError), failure.value
 
 
 async def test_the_first_failure_is_raised() -> None:
