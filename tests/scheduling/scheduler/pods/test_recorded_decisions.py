@@ -1,23 +1,20 @@
-"""Decisions of the real kube-scheduler 1.34, which are not part of this repository.
+"""Decisions of the real kube-scheduler 1.34, recorded on random clusters.
 
 Each line of the file is [name, objects], as `python -m interop.kubernetes_fidelity --record FILE` writes it.
 """
 
 import gzip
 import json
+from pathlib import Path
 
 import pytest
 from pod_cluster import compare_decisions
 
-from swarmlab.cli.laboratory.data_folder import find_data
-
-RECORDED = find_data().parent / "reference" / "kubernetes" / "recorded.jsonl.gz"
+RECORDED = Path(__file__).with_name("recorded_decisions.jsonl.gz")
 
 
 @pytest.mark.parametrize("step", [pytest.param(12, id="sample"), pytest.param(1, id="all", marks=pytest.mark.long)])
 def test_same_nodes_and_totals(step: int) -> None:
-    if not RECORDED.is_file():
-        pytest.skip(f"{RECORDED}: no such file; set SWARMLAB_DATA to the folder beside {RECORDED.parents[1].name}")
     with gzip.open(RECORDED, "rt") as file:
         clusters = [json.loads(line) for line in list(file)[::step]]
     decisions = 0
