@@ -5,6 +5,7 @@ from contextlib import nullcontext
 
 import msgspec
 import pytest
+from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.edges import restart_heartbeats
@@ -44,13 +45,14 @@ def answer_after(monkeypatch, *errors):
 
 @pytest.mark.parametrize("errors", [(), (api.NotLeader(), api.StateError("away"), api.InvalidSpec("another session"))])
 async def test_heartbeats_are_sent_until_the_process_closes_its_input(monkeypatch, tmp_path, inputs, errors):
+    monkeypatch.setattr(restart_heartbeats, "HANDOVER_SECONDS", 2 * PATIENCE_SECONDS)
     accepted = answer_after(monkeypatch, *errors)
     stopping = asyncio.create_task(hand_over_heartbeats(NODE, tmp_path / "log"))
-    assert await asyncio.wait_for(accepted, 5) == api.HeartbeatRequest("session", is_restarting=True)
+    assert await asyncio.wait_for(accepted, PATIENCE_SECONDS) == api.HeartbeatRequest("session", is_restarting=True)
     assert not stopping.done()
     with inputs[0] as connection, connection.makefile("rb") as file:
         assert msgspec.json.decode(file.read(), type=StoppedNode) == NODE
-    await asyncio.wait_for(stopping, 5)
+    await asyncio.wait_for(stopping, PATIENCE_SECONDS)
 
 
 async def test_a_process_that_never_starts_does_not_hold_the_stop_for_ever(monkeypatch, tmp_path, inputs, caplog):

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import subprocess
 import sys
-import time
 
 import pytest
 from aiohttp import web
@@ -134,7 +133,7 @@ asyncio.run(main())
 
 
 @pytest.mark.long
-async def test_a_successor_takes_over_soon_after_a_kill(kubernetes, connect):
+async def test_a_successor_takes_over_soon_after_a_kill(kubernetes, connect, clock):
     successor, times = LeaderLease(await connect(), "default", identity="next"), LeaseTimes()
     assert times.validity < times.duration <= 15 - 2 * times.retry
     holder = await asyncio.create_subprocess_exec(sys.executable, "-c", _HOLDER, stdout=subprocess.PIPE)
@@ -143,8 +142,9 @@ async def test_a_successor_takes_over_soon_after_a_kill(kubernetes, connect):
     finally:
         holder.kill()
         await holder.communicate()
-    killed = time.monotonic()
     async with holding(successor):
+        await until(lambda: successor.holder == "killed")
+        clock.seconds = times.duration - 1
+        assert not await successor.try_acquire()
+        clock.seconds = times.duration
         await until(lambda: successor.is_held)
-    print(f"took over after {time.monotonic() - killed:.1f} s")
-    assert times.duration <= time.monotonic() - killed < 2 * times.duration

@@ -1,7 +1,6 @@
 """A cluster whose strategy changes at run time, and a plugin that hangs."""
 
 import asyncio
-import time
 from pathlib import Path
 
 import pytest
@@ -62,10 +61,12 @@ async def test_a_reload_starts_regular_calls_in_a_quiet_cluster(tmp_path: Path) 
 async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Path) -> None:
     """The tasks run, the filter's circuit breaker opens, and the cluster stops as usual."""
     file = tmp_path / "sleepy.py"
+    sleepers = tmp_path / "sleepers"
     file.write_text(
-        "import time\nfrom swarmlab.plugin import hookimpl\n\n@hookimpl\ndef swarmlab_filter():\n    time.sleep(3600)\n"
+        "import os, time\nfrom swarmlab.plugin import hookimpl\n\n@hookimpl\ndef swarmlab_filter():\n"
+        f"    with open('{sleepers}', 'a') as file: print(os.getpid(), file=file)\n"
+        "    time.sleep(3600)\n"
     )
-    begun = time.monotonic()
     async with EmbeddedCluster(config(tmp_path, plugins=(str(file),))) as cluster:
         await deploy(cluster, spec(3))
         await until(cluster, runs(3))
@@ -73,8 +74,9 @@ async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Pat
         assert [(fault.hook, fault.state) for fault in row.faults] == [("swarmlab_filter", "open")]
         names = [event.name for event in cluster.lab.events() if event.name.startswith("plugin-")]
         assert names == ["plugin-failed", "plugin-left-out"]
+        [sleeper] = sleepers.read_text().split()
         file.write_text(file.read_text().replace("time.sleep(3600)", "return None"))
         assert cluster.lab.reload("", "me") == ("sleepy",)
         (row,) = [row for row in cluster.lab.plugins() if row.name == "sleepy"]
         assert row.faults == ()
-    assert time.monotonic() - begun < 3600
+    wait_until(lambda: not Path("/proc", sleeper).exists(), lambda: "the filter still sleeps")

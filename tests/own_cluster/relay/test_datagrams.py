@@ -7,6 +7,7 @@ from pathlib import Path
 from free_ports import free_port
 from msgspec.structs import replace
 from relay_harness import RelayHarness, UdpTask, route, set_credentials
+from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.own_cluster.relay.datagrams import DatagramFlow, FlowTable
@@ -36,7 +37,7 @@ class UdpClient:
         """Return the name of the task that answers one datagram."""
         loop = asyncio.get_running_loop()
         await loop.sock_sendall(self._socket, b"hello")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(PATIENCE_SECONDS):
             return (await loop.sock_recv(self._socket, 100)).decode().split()[0]
 
     def close(self) -> None:
@@ -79,7 +80,7 @@ async def test_the_answer_comes_from_the_address_that_was_asked(tmp_path: Path) 
             await near.apply(version, route(port, backend, protocol=api.PortProtocol.UDP))
             for host in ("127.0.0.1", "127.0.0.2", "::1"):
                 client = UdpClient(port, host)
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(PATIENCE_SECONDS):
                     assert await client.ask() == "a"
                 client.close()
 

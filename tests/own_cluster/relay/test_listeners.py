@@ -30,6 +30,6 @@ async def test_a_taken_port_is_tried_again_after_pauses(monkeypatch: pytest.Monk
         await asyncio.sleep(0.6)
         assert 1 <= looks <= 6
         holder.close()
-        await until(lambda: ports.sockets, seconds=5)
+        await until(lambda: ports.sockets)
     running.cancel()
     ports.close()

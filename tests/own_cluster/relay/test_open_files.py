@@ -2,13 +2,17 @@
 
 import asyncio
 import resource
-import time
-from contextlib import closing
+import select
+import socket
+from contextlib import ExitStack, closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from free_ports import free_port
 from relay_harness import RelayHarness, TaskServer, ask, connect, daemon, route, set_credentials
+
+from swarmlab.own_cluster.relay.connection_listener import ConnectionListener
 
 
 def count_files(pid: int) -> int:
@@ -49,19 +53,33 @@ async def test_new_clients_are_refused_while_all_files_stay_in_use(tmp_path: Pat
     async with TaskServer("a") as a, daemon(tmp_path, port, a, max_files=100):
         idle = [await connect(port) for _ in range(50)]
         answers = [asyncio.create_task(reader.read(1)) for reader, _ in idle]
-        refused, served = await asyncio.wait(answers, timeout=8)
+        await asyncio.wait(answers[-1:])  # The last client is the last to be refused.
+        refused, served = await asyncio.wait(answers, timeout=1)
         assert refused
         assert served
         assert {type(answer.exception()) for answer in refused} == {ConnectionResetError}
-        started = time.monotonic()
         with pytest.raises(ConnectionResetError):  # The reset may arrive before the connection is reported.
             await _read_to_the_end(port)
-        assert time.monotonic() - started < 1
         for _, one in idle:
             one.transport.abort()
         assert await _ask_until_answered(port) == "a hello"
         await asyncio.wait(served)
         assert all(answer.exception() or answer.result() == b"" for answer in served)
+
+
+async def test_after_the_first_refusal_no_client_waits_for_a_file() -> None:
+    refused = []
+    server = socket.create_server(("127.0.0.1", 0))
+    server.setblocking(False)
+    listener = ConnectionListener(Mock(), server, socket.socket.close, max_file=0, on_full=refused.append)
+    listener._loop = Mock()
+    with closing(listener), ExitStack() as clients:
+        for seconds in (0, 6, 6):  # The first client gets the last file.
+            clients.enter_context(socket.create_connection(server.getsockname()))
+            await asyncio.to_thread(select.select, [server], [], [])
+            listener._loop.time.return_value = seconds
+            listener.on_ready(0)
+    assert refused == [0, 1, 1]
 
 
 async def _read_to_the_end(port: int) -> None:

@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 from relay_harness import new_credentials
+from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.own_cluster.relay.connection_listener import ConnectionListener
@@ -52,7 +53,9 @@ async def test_an_unexpected_error_closes_its_connection_and_is_logged(caplog: p
     poller.close()
 
 
-async def test_an_unexpected_error_resets_one_stream_of_a_link(caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_unexpected_error_resets_one_stream_of_a_link(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """Another relay's request that cannot be served must not end the streams of all its clients."""
 
     def serve(stream: LinkStream, address: TaskAddress) -> None:
@@ -67,9 +70,10 @@ async def test_an_unexpected_error_resets_one_stream_of_a_link(caplog: pytest.Lo
     async def request(task: str) -> LinkStream | None:
         answer: asyncio.Future[LinkStream | None] = asyncio.get_running_loop().create_future()
         peer.open(TaskAddress(api.PortProtocol.TCP, 80, api.TaskId(task)), answer.set_result)
-        async with asyncio.timeout(1):
+        async with asyncio.timeout(PATIENCE_SECONDS):
             return await answer
 
+    monkeypatch.setattr("swarmlab.own_cluster.relay.peer.ANSWER_SECONDS", 2 * PATIENCE_SECONDS)
     poller, tls, links = Poller(), RelayTls(new_credentials()), []
     poller.attach()
     server = await asyncio.to_thread(socket.create_server, ("127.0.0.1", 0))

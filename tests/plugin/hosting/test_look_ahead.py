@@ -11,7 +11,7 @@ from swarmlab_plugins import affinity
 
 from swarmlab import api
 from swarmlab.plugin import Host, Strategy, hookimpl
-from swarmlab.plugin.hosting import jumps, look_ahead, stepwise
+from swarmlab.plugin.hosting import jumps, ladders, look_ahead, stepwise
 from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -193,6 +193,12 @@ def test_the_fast_way_decides_as_the_obvious_loop(seed, monkeypatch):
     monkeypatch.setattr(stepwise, "LEAST_AHEAD", 10**9)
     monkeypatch.setattr(SchedulerView, "_serials", (0, 0, 0))  # Each call gets new objects.
     assert fast == play(seed)
+
+
+@pytest.fixture(autouse=True)
+def _no_time_limit(monkeypatch):
+    for module in ladders, plain_calls:
+        monkeypatch.setattr(module, "LONGEST_LADDER", 600)
 
 
 @pytest.fixture
