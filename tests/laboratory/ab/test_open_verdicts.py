@@ -189,3 +189,9 @@ def test_the_headline_of_several_candidates_estimates_the_seeds(has_instances):
     arms = name_arms([Arm(strategy=name) for name in ("old", "new", "other")])
     report = Trial(replace(a_plan(seeds=3), arms=arms, has_instances=has_instances)).run(SyntheticBackend(noise=0.2))
     assert ("new and other; try --seeds 30." in to_overview(report).headline[-1]) != has_instances
+
+
+def test_the_certain_loss_of_a_trade_off_is_a_possible_loss():
+    found = compare(imbalance_cpu=[-20] * 30, imbalance_memory=[each + 20 for each in NOISE])
+    assert (found.verdict, found.open_losses) == ("inconclusive", ())
+    assert "memory imbalance may be worse by 21." in describe_possible_loss(found)

@@ -5,16 +5,18 @@ import json
 import re
 from itertools import permutations
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from command_line import run_command
 from msgspec.structs import replace
 
-from swarmlab.api import PendingCause
+from swarmlab.api import PendingCause, TaskState
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_difference, describe_waits
 from swarmlab.laboratory.experiment import reason_recorder
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunReasons, RunResult, WaitCause, name_arms
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 SHOP = """
 description: api is on each node when web arrives.
@@ -150,3 +152,15 @@ def test_an_arm_without_a_record_is_not_said_to_wait_less():
     new = simulate(Run(workload="poisson:tasks=5", cluster="1x1cpu/8GiB", strategy="spread", reasons=True))
     assert "in both arms" in describe_waits([(new, new)], ("old", "new"))
     assert not describe_waits([(replace(new, reasons=None), new)], ("old", "new"))
+
+
+@pytest.mark.parametrize(("elapsed", "initial"), [(0, (("web", "host-n1"),)), (1, ())])
+def test_only_tasks_that_have_a_node_at_the_start_are_initial(elapsed, initial):
+    web = a_service("web")
+    task = a_task("t", web, node="n1", state=TaskState.RUNNING)
+    view = SchedulerHarness([a_node("n1")], web).view
+    cluster = SimpleNamespace(events=SimpleNamespace(start=0), elapsed=elapsed, view=view)
+    recorder = reason_recorder.ReasonRecorder(cluster, warmup=0)
+    created = SimpleNamespace(kind=reason_recorder._CREATED, object=task)
+    recorder.on_commit(SimpleNamespace(changes=[created], view=view))
+    assert recorder.finish().initial == initial

@@ -236,3 +236,13 @@ def test_the_check_names_a_thread(tmp_path, own_catalog):
     (path := tmp_path / "mine.py").write_text(HEAD + thread + FUNCTIONS["swarmlab_score"])
     report = conformance("spread", [str(path)], cases=0, checks=["shortcuts"], catalog=own_catalog)
     assert "has no formula: a plugin has started a thread" in report.calls[-1]
+
+
+def test_the_version_changes_with_any_one_of_the_outer_values():
+    trial = Trial("FIRST + SECOND")
+    trial.module.update(FIRST=1, SECOND=2)
+    tracer = FormulaTracer(trial.hook, lambda: False)
+    version, count = tracer.read_version()
+    assert tracer.read_version() == (version, count)
+    trial.module["SECOND"] = 3
+    assert tracer.read_version() == (version + 1, count)

@@ -1,0 +1,47 @@
+"""Which nodes get a note about too few tasks, and which reason it gives."""
+
+from types import SimpleNamespace
+
+import pytest
+from long_cluster import LongCluster, silent_agents  # noqa: F401
+
+from swarmlab.plugin import Host
+from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules
+from swarmlab.scheduling.rebalancer.short_nodes import ShortNodes
+from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
+
+
+def write_notes(replicas, later, short):
+    """Deploy services with these replicas on one node, and `later` tasks on a second. The planner keeps them all."""
+    host = Host.load("spread")
+    cluster = LongCluster(host)
+    cluster.join(cpus=8, memory="8GiB")
+    for number, count in enumerate(replicas):
+        cluster.deploy(f"s{number}", replicas=count)
+    cluster.wait(1)
+    cluster.join(cpus=8, memory="8GiB")
+    cluster.wait(1)
+    for number in range(later):
+        cluster.deploy(f"later{number}")
+    cluster.wait(10)
+    context = cluster.manager._rebalancer.term.context(cluster.events.now)
+    view = create_view(context, host, SlotRules(context))
+    kept = [SimpleNamespace(service=service, reason="it is kept") for service in view.services]
+    planner = SimpleNamespace(name="mine", aim="spread")
+    notes = StandstillNotes(view, context, [planner], SimpleNamespace(refused=(), kept=kept))
+    return [str(note) for note in notes.write(short, reads_usage=False)]
+
+
+@pytest.mark.parametrize(
+    ("replicas", "states"), [(3, []), (5, ["w2 stays underloaded with 1 task instead of about 3"])]
+)
+def test_a_node_with_tasks_is_short_if_it_lacks_two(replicas, states):
+    notes = write_notes([replicas], later=1, short=ShortNodes())
+    assert [note.partition(":")[0] for note in notes] == states
+
+
+@pytest.mark.parametrize(("replicas", "reason"), [(1, "mine finds no gain in the move"), (2, "it is kept")])
+def test_a_trial_without_a_move_replaces_only_the_reason_of_single_replicas(replicas, reason):
+    [note] = write_notes([replicas] * 2, later=0, short=ShortNodes(unhelped=(0, 1)))
+    assert reason in note
