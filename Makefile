@@ -6,12 +6,15 @@ BIN := $(VENV)/bin
 RUNS := $(VENV)/.runs
 STAMP := $(VENV)/.installed
 JS_TOOLS := $(VENV)/javascript/.installed
+# tests/parts.py derives `auto` from the available cores.
+SWARMLAB_TEST_JOBS ?= auto
+PARALLEL := -n $(SWARMLAB_TEST_JOBS) --dist loadgroup --no-loadscope-reorder
 
 # Container images often disable Python's bytecode cache. The tests start thousands of processes that import the same
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run demo page test slow live durations long soak fleet month operations interop ray check bench install clean
+.PHONY: run demo page test slow live coverage durations long soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -24,7 +27,7 @@ $(RUNS): pyproject.toml | $(BIN)/pip
 	@touch $(RUNS)
 
 # The tests import a small part of the installed files, so Python compiles them on demand.
-check test slow: INSTALL_FLAGS := --no-compile
+check test slow coverage: INSTALL_FLAGS := --no-compile
 $(STAMP): pyproject.toml .ci/constraints.txt | $(BIN)/pip
 	$(BIN)/python -m pip install --quiet $(INSTALL_FLAGS) --constraint .ci/constraints.txt --editable '.[dev]'
 	@touch $(RUNS) $(STAMP)
@@ -43,21 +46,36 @@ page: $(RUNS)
 
 # The quick cases of all tests. They need only Python.
 test: $(STAMP)
+ifdef TESTS
 	.ci/test $(TESTS)
+else
+	.ci/test $(PARALLEL) --part=quick
+	@echo 'These were the quick cases. `make slow` runs the rest, and `make long` the load tests and long stories.'
+endif
 
 # The other cases, and the tests with real programs. With root, Debian packages are installed, and a Docker Engine is
-# started if none answers. With micromamba, Kubernetes is installed.
+# started if none answers. With micromamba, Kubernetes is installed. SHARD=2/5 runs the second fifth.
+SHARD := 1/1
 slow: $(STAMP)
-	.ci/test --slow $(TESTS)
+	.ci/test --slow $(or $(TESTS),$(PARALLEL) --part=slow:$(SHARD))
 
 # Its name in earlier releases.
 live: slow
 
-# Writes tests/durations.txt, which says what is slow. Without the slow cases, others pay for shared imports and caches,
-# so the quick ones are measured again.
+# Line coverage of the packages without I/O, by their fast tests.
+coverage: $(STAMP)
+	.ci/test $(PARALLEL) --part=coverage --cov --cov-report=
+	$(BIN)/python tests/core_coverage.py
+
+# Updates tests/durations.txt, which says what is slow; with TESTS, only for these files. Without the slow cases, others
+# pay for shared imports and caches, so the quick ones are measured again.
 durations: $(STAMP)
+ifdef TESTS
+	.ci/test -m 'not long' --write-durations $(TESTS)
+else
 	.ci/test --slow -n 4 --dist loadgroup -m 'not long' --write-durations
-	.ci/test --write-durations
+	.ci/test $(PARALLEL) --part=quick --write-durations
+endif
 
 # The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
 # The load tests of overlays run by themselves, since their clients need the processors.
@@ -112,7 +130,7 @@ check: $(STAMP) $(JS_TOOLS)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	.ci/javascript check
-	$(BIN)/python -m pytest -q --timeout 0 tests/test_tidy.py
+	.ci/test -q --timeout 0 --part=check
 
 bench: $(RUNS)
 	$(BIN)/swarmlab bench scheduler --nodes 1000 --tasks 10000 --one-off -o json

@@ -1,6 +1,6 @@
 """Line coverage of the packages without I/O, by their fast tests: a tracer makes simulations much slower.
 
-As a plugin of pytest, this module traces only those tests. As a program, it ends `.ci/run`: each
+As a plugin of pytest, this module traces only those tests. As a program, it ends `make coverage`: each
 package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
 
 Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and the search for ROADEF, which numba
@@ -48,8 +48,6 @@ ALWAYS_TRACED = (
 )
 #: A slow test is traced if all its cases together take less than this.
 TRACED_SECONDS = 0.6
-#: Files with the measured lines of `make test` and of `make slow`, which `.ci/test` names.
-DATA_FILES = (".venv/coverage/quick", ".venv/coverage/slow")
 #: The tracers of the main thread and of new threads, while they are removed.
 _TRACERS = pytest.StashKey[tuple]()
 
@@ -69,8 +67,8 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    """Trace a measured test, and its fixtures."""
-    if _TRACERS not in item.config.stash or not _is_measured(item):
+    """Trace a test, and its fixtures."""
+    if _TRACERS not in item.config.stash:
         return (yield)
     _set_tracers(*item.config.stash[_TRACERS])
     try:
@@ -97,19 +95,24 @@ def _set_tracers(tracer: Any, thread_tracer: Any) -> None:
     threading.settrace(thread_tracer)
 
 
-def _is_measured(item: pytest.Item) -> bool:
-    if item.get_closest_marker("search") is not None:  # With them, the result would depend on the seeds.
+def may_be_measured(file: Path) -> bool:
+    """Return whether the fast tests of a file count."""
+    path = file.relative_to(Path(__file__).parent)
+    return any(map(path.is_relative_to, (*CORES, "strategies", *ALWAYS_TRACED)))
+
+
+def is_measured(item: pytest.Item) -> bool:
+    """Return whether a case of such a file counts. The result must depend neither on seeds nor on the machine."""
+    if item.get_closest_marker("search") or item.get_closest_marker("live"):
         return False
-    path = item.path.relative_to(Path(__file__).parent)
     line = read_durations().get(function_of(item.nodeid)) if item.get_closest_marker("slow") else None
-    is_fast = line is None or line.seconds < TRACED_SECONDS
-    return path.as_posix() in ALWAYS_TRACED or (any(map(path.is_relative_to, (*CORES, "strategies"))) and is_fast)
+    return line is None or line.seconds < TRACED_SECONDS or item.path.as_posix().endswith(ALWAYS_TRACED)
 
 
 def main() -> int:
     """Print the coverage of each package, and the files of those with too little. Return the exit code."""
-    measured = coverage.Coverage(data_file=None)
-    measured.combine(DATA_FILES, strict=True, keep=True)
+    measured = coverage.Coverage()
+    measured.load()
     print(f"Line coverage of the packages without I/O (each needs {REQUIRED_PERCENT} %):")
     status = 0
     for folder in PACKAGES:

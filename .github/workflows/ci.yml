@@ -9,8 +9,13 @@ permissions:
 
 jobs:
   run:
+    name: ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [check, quick, coverage, "slow:1/5", "slow:2/5", "slow:3/5", "slow:4/5", "slow:5/5"]
     steps:
       - uses: actions/checkout@v6
         with:
@@ -19,12 +24,14 @@ jobs:
         with:
           python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes
+        if: startsWith(matrix.part, 'slow')
         with:
           init-shell: none
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       # `make slow` loads kernel modules and starts Docker Engines, which need the machine's control groups.
       - run: sudo .ci/engine install
-      - run: sudo env "PATH=$PATH" .ci/run
+        if: startsWith(matrix.part, 'slow')
+      - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.part }}
 
   readme:
     name: README (${{ matrix.os }}, Python ${{ matrix.python }}, ${{ matrix.libraries }} libraries)

@@ -1,6 +1,5 @@
 """Clients that are not in Python's environment, installed from their registries into the cache of pytest."""
 
-import os
 import subprocess
 import sys
 import zipfile
@@ -8,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import uv
+from isolation import installer_environment
 
 #: The parts of the package `ansible`, which has all collections.
 COLLECTIONS = ("ansible_collections/community/docker/", "ansible_collections/community/library_inventory_filtering_v1/")
@@ -56,10 +56,9 @@ def install_traefik(cache: Path) -> Path:
 
 def _install(*command: str) -> None:
     """Run the installer, or skip the test."""
+    environment = installer_environment() | {"CI": "1"}
     try:
-        subprocess.run(
-            command, check=True, capture_output=True, text=True, timeout=INSTALL_SECONDS, env={**os.environ, "CI": "1"}
-        )
+        subprocess.run(command, check=True, capture_output=True, text=True, timeout=INSTALL_SECONDS, env=environment)
     except (OSError, subprocess.SubprocessError) as error:
         reason = getattr(error, "stderr", None) or error
         pytest.skip(f"{command[-1]} cannot be installed, its programs are not tested: {str(reason).strip()[-300:]}")

@@ -17,8 +17,13 @@ from swarmlab.cli.main import build_call
 RUN = [page for page in PAGES if any(isinstance(step, DocCommand) and not step.reason for step in read_page(page))]
 
 
+def to_case(page: Path) -> object:
+    """Return a case that may run beside the other pages. So no two pages may publish the same port."""
+    return pytest.param(page, id=page.stem, marks=pytest.mark.xdist_group(page.name))
+
+
 @pytest.mark.timeout(900)  # A page may have several whole comparisons.
-@pytest.mark.parametrize("page", RUN, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", [to_case(page) for page in RUN])
 def test_commands_of_a_page_work_in_their_order(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Reader(tmp_path, monkeypatch) as reader:
         for step in read_page(page):

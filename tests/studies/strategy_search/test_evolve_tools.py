@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import uv
 from command_line import run_command
+from isolation import installer_environment
 from mock_model import BEST, PROGRAMS, MockModel, run_mock_model
 
 #: A short task. Its baseline fills the nodes one after the other, so other strategies are much better.
@@ -86,7 +87,7 @@ def install(package: str) -> Path:
     complete = environment / "complete"
     if not complete.exists():
         for words in (["venv", "--clear", environment], ["pip", "install", "--python", environment, package]):
-            subprocess.run([uv.find_uv_bin(), *words], check=True, capture_output=True)
+            subprocess.run([uv.find_uv_bin(), *words], check=True, capture_output=True, env=installer_environment())
         complete.touch()
     return environment
 

@@ -1,0 +1,141 @@
+"""The option `--part`, which selects the cases of one part of `.ci/run`, and the number of its workers.
+
+Each case without the marker `long` is in exactly one of `check`, `quick` and `slow`. `slow:K/N` is one of N shards of
+`slow`. The part `coverage` runs the fast tests of some packages again, for core_coverage.py.
+
+Each worker collects all cases of its part, so files without such a case are not imported.
+"""
+
+import math
+import os
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from core_coverage import is_measured, may_be_measured
+from durations import ROOT, has_only_slow_cases, read_durations
+
+#: Files that `make check` runs. The second one uses the cache that mypy has just filled.
+CHECKS = ("tests/test_tidy.py", "tests/docs/test_plugin_types.py")
+#: Estimate for the import of a file, and for its slow cases that durations.txt lacks.
+FILE_SECONDS = 0.5
+#: free_ports.py has ports for 16 processes, and another run may need some.
+MOST_WORKERS = 12
+
+
+class Part(NamedTuple):
+    """A value of `--part`."""
+
+    name: str
+    shard: int
+    shards: int
+
+    def has_file(self, file: str) -> bool:
+        """Return whether the file may have a case of this part."""
+        if file in CHECKS:
+            return self.name == "check"
+        match self.name:
+            case "quick":
+                return not has_only_slow_cases(file)
+            case "slow":
+                return _assign_files(self.shards)[file] == self.shard
+            case "coverage":
+                return may_be_measured(ROOT / file)
+        return False
+
+    def has_case(self, item: pytest.Item) -> bool:
+        """Return whether a case of such a file is in this part."""
+        if item.get_closest_marker("long"):
+            return False
+        match self.name:
+            case "quick":
+                return item.get_closest_marker("slow") is None
+            case "slow":
+                return item.get_closest_marker("slow") is not None
+            case "coverage":
+                return is_measured(item)
+        return True
+
+
+def parse_part(text: str) -> Part:
+    if text in ("check", "quick", "slow", "coverage"):
+        return Part(text, 1, 1)
+    found = re.fullmatch(r"slow:(\d+)/(\d+)", text)
+    if not found or not 1 <= int(found[1]) <= int(found[2]):
+        raise pytest.UsageError(
+            f"--part is {text!r}, wanted: check, quick, coverage, slow, or a shard such as slow:2/5"
+        )
+    return Part("slow", int(found[1]), int(found[2]))
+
+
+def assign_shards(seconds: Mapping[str, float], count: int) -> dict[str, int]:
+    """Return {group: its shard, from 1 on}. The longest group comes first, and each goes to the shortest shard."""
+    totals = dict.fromkeys(range(1, count + 1), 0.0)
+    shards = {}
+    for group in sorted(seconds, key=lambda group: (-seconds[group], group)):
+        shards[group] = min(totals, key=totals.__getitem__)
+        totals[shards[group]] += seconds[group]
+    return shards
+
+
+@cache
+def _assign_files(count: int) -> dict[str, int]:
+    """Return {file: its shard}. Files that name the same group of workers share fixtures, so they stay together."""
+    groups, seconds = {}, defaultdict[str, float](float)
+    for path in sorted(ROOT.glob("tests/**/test_*.py")):
+        file = path.relative_to(ROOT).as_posix()
+        named = re.search(r'xdist_group\("(\w+)"\)', path.read_text())
+        groups[file] = named[1] if named else file
+        seconds[groups[file]] += FILE_SECONDS
+    for test, line in read_durations().items():
+        file = test.partition("::")[0]
+        if file in groups and file not in CHECKS:
+            seconds[groups[file]] += line.seconds
+    shards = assign_shards(seconds, count)
+    return {file: shards[group] for file, group in groups.items()}
+
+
+def count_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
+    """Return the cores that this process may use. A container with a quota still sees all those of its machine."""
+    cores = len(os.sched_getaffinity(0))
+    files = [cgroup / name for name in ("cpu.max", "cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us")]
+    match " ".join(file.read_text() for file in files if file.exists()).split():
+        case [quota, period] if quota.isdigit():
+            return min(cores, math.ceil(int(quota) / int(period)))
+    return cores
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--part", default="", help="check, quick, coverage, slow, or a shard such as slow:2/5")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.option.part:
+        config.pluginmanager.register(_Selection(parse_part(config.option.part)))
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Return the workers of `-n auto`. Many of the slow cases wait, so two of them share a core."""
+    for_each_core = 2 if config.option.part.startswith("slow") else 1
+    return min(for_each_core * count_cores(), MOST_WORKERS)
+
+
+class _Selection:
+    """Leaves out the files and cases of other parts."""
+
+    def __init__(self, part: Part) -> None:
+        self._part = part
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        if not collection_path.match("test_*.py"):
+            return None
+        return None if self._part.has_file(collection_path.relative_to(ROOT).as_posix()) else True
+
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        config.hook.pytest_deselected(items=[item for item in items if not self._part.has_case(item)])
+        items[:] = filter(self._part.has_case, items)
