@@ -48,9 +48,10 @@ def ab(*flags):
 )
 def test_a_custom_metric_sees_the_state_of_its_plugin(code, name, is_observed):
     Path("mine.py").write_text(code)
-    alone = run_command(["sim", "run", f"--workload={CHURN}", "--plugin=./mine.py", "--seed=1", "-ojson"])
+    flags = f"--workload={CHURN}", "--skip-estimates", "-ojson"
+    alone = run_command(["sim", "run", *flags, "--plugin=./mine.py", "--seed=1"])
     value = json.loads(alone.out)["metrics"][name]
-    report = json.loads(ab(f"--workload={CHURN}", "--candidate-plugin=./mine.py", "-ojson").out)
+    report = json.loads(ab(*flags, "--candidate-plugin=./mine.py").out)
     base, new = (run["metrics"].get(name) for run in report["runs"] if run["seed"] == 1)
     assert new == value > 0
     assert base > new if is_observed else base is None

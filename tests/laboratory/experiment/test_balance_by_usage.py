@@ -31,7 +31,7 @@ def run(tmp_path):
     def run(strategy="rebalance", **arguments):
         for name in HEADS.keys() & arguments:
             (tmp_path / f"{name}.csv").write_text("\n".join([HEADS[name], *arguments.pop(name), ""]))
-        return run_workload(str(tmp_path), "", strategy, horizon="3h", **arguments)
+        return run_workload(str(tmp_path), "", strategy, horizon="3h", skip_estimates=True, **arguments)
 
     return run
 

@@ -53,7 +53,7 @@ def test_waits_on_the_beginning_of_kth(queue, parameters, file, column, table):
     wanted = public(f"kth-sp2-no-ties.{file}.csv.gz")
     lines = gzip.decompress((LOGS / "kth-sp2-no-ties.swf.gz").read_bytes()).decode().splitlines()
     workload = f"{table(*lines[:1200], name='kth.swf')}?per=100"
-    jobs = run_workload(workload, "1x100cpu/100GiB", queue=queue, parameters=parameters).jobs
+    jobs = run_workload(workload, "1x100cpu/100GiB", queue=queue, parameters=parameters, skip_estimates=True).jobs
     waits = {
         job.job: job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds < jobs[-1].arrival_seconds
     }

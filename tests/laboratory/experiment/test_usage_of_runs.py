@@ -41,7 +41,7 @@ def plugin(text, name="mine"):
 
 
 def run(workload, strategy="spread", cluster=TWO, **others):
-    return run_workload(workload, cluster, strategy, **{"horizon": "1h", **others}).metrics
+    return run_workload(workload, cluster, strategy, **{"horizon": "1h", "skip_estimates": True, **others}).metrics
 
 
 def compare(flags):

@@ -10,6 +10,7 @@ import sys
 
 import numpy as np
 import pytest
+from isolation import installer_environment
 from swarmlab_plugins.calls import CallModel
 
 from swarmlab import api
@@ -22,6 +23,9 @@ from swarmlab.plugin import hookimpl
 ZONES = "2x1cpu/8GiB@zone=a,rtt.a=2,rtt.b=20+1x2cpu/8GiB@zone=b,rtt.a=30,speed=2"
 PAIR = {"web": "requests=10|from=a|talks.api=100", "api": "work_ms=5"}
 M3 = find_data() / "affinity"
+#: The nodes of the chains that Ciw plays, and its result for each seed. `make long` computes these again.
+CORES, RTT_MS = (1, 2, 4), 3
+CIW_RESPONSE_MS = (23.285, 30.268, 19.680, 35.281, 31.208, 43.806, 36.191, 47.359, 28.030, 41.648, 39.721, 42.130)
 
 
 @pytest.fixture
@@ -190,22 +194,28 @@ def ciw(tmp_path_factory):
     """It is no dependency, since its wheel has a package `tests` that would hide ours."""
     target = tmp_path_factory.mktemp("ciw")
     words = ["install", "--quiet", "--no-deps", "--no-compile", "--target", target, "ciw==3.2.7", "networkx", "tqdm"]
-    subprocess.run([sys.executable, "-m", "pip", *words], check=True)
+    subprocess.run([sys.executable, "-m", "pip", *words], check=True, env=installer_environment())
     shutil.rmtree(target / "tests")
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(target)
         yield importlib.import_module("ciw")
 
 
-@pytest.mark.live
-@pytest.mark.parametrize("seed", range(12))
-def test_ciw_gives_the_same_response_time(ciw, measure, seed):
-    """Ciw plays each request through a chain of four services. The busiest node has a utilization of 60 %."""
-    rng, cores, rtt = random.Random(seed), (1, 2, 4), 3
+def draw_chain(rng):
+    """Return the work and the nodes of four services, and the rate at which the busiest node is 60 % utilized."""
     work = [rng.choice([2, 4, 8]) for _ in range(4)]
     placement = [rng.choices(range(3), k=rng.choice([1, 1, 2])) for _ in work]
     demand = sum(ms * np.bincount(nodes, minlength=3) / len(nodes) for ms, nodes in zip(work, placement, strict=True))
-    rate = 600 / (demand / cores).max()
+    return work, placement, 600 / (demand / CORES).max()
+
+
+@pytest.mark.live
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_the_stored_response_times_are_those_of_ciw(ciw, seed):
+    """Ciw plays each request through the chain."""
+    rng = random.Random(seed)
+    work, placement, rate = draw_chain(rng)
 
     class Work(ciw.dists.Distribution):
         def sample(self, t=None, ind=None):
@@ -213,7 +223,7 @@ def test_ciw_gives_the_same_response_time(ciw, measure, seed):
 
     def route(request, _simulation):
         nodes = [rng.choice(own) for own in placement]
-        request.work, request.network = list(work), rtt * np.count_nonzero(np.diff(nodes))
+        request.work, request.network = list(work), RTT_MS * np.count_nonzero(np.diff(nodes))
         return [node + 2 for node in nodes]
 
     ciw.seed(seed)
@@ -221,19 +231,26 @@ def test_ciw_gives_the_same_response_time(ciw, measure, seed):
         arrival_distributions=[ciw.dists.Exponential(rate / 1000), None, None, None],
         service_distributions=[ciw.dists.Deterministic(0), Work(), Work(), Work()],
         number_of_servers=[float("inf")] * 4,
-        ps_thresholds=[1, *cores],
+        ps_thresholds=[1, *CORES],
         routing=ciw.routing.ProcessBased(route),
     )
     simulation = ciw.Simulation(network, node_class=[ciw.Node] + [ciw.PSNode] * 3)
     simulation.simulate_until_max_customers(12_000)
     done = simulation.nodes[-1].all_individuals
     played = np.mean([one.data_records[-1].exit_date - one.data_records[0].arrival_date + one.network for one in done])
+    assert played == pytest.approx(CIW_RESPONSE_MS[seed], abs=0.001)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_ciw_gives_the_same_response_time(measure, seed):
+    work, placement, rate = draw_chain(random.Random(seed))
+    played = CIW_RESPONSE_MS[seed]
     services = {
         f"s{at}": f"work_ms={ms}|requests={rate * (at == 0)}" + f"|talks.s{at + 1}={rate}" * (at < 3)
         for at, ms in enumerate(work)
     }
-    cluster = "+".join(f"1x{count}cpu/1GiB" for count in cores)
-    computed = measure(services, dict(zip(services, placement, strict=True)), cluster, rtt_ms=rtt)[0]
+    cluster = "+".join(f"1x{count}cpu/1GiB" for count in CORES)
+    computed = measure(services, dict(zip(services, placement, strict=True)), cluster, rtt_ms=RTT_MS)[0]
     print(f"error: {computed / played - 1:+.1%}")
     assert computed == pytest.approx(played, rel=0.05)
 
