@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import uv
 from command_line import run_command
-from isolation import installer_environment
+from environment import installer_environment
 from mock_model import BEST, PROGRAMS, MockModel, run_mock_model
 
 #: A short task. Its baseline fills the nodes one after the other, so other strategies are much better.

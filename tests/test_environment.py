@@ -9,7 +9,7 @@ import pytest
 
 TESTS = """
 import os, pathlib, pytest
-from isolation import installer_environment
+from environment import installer_environment
 
 @pytest.mark.docker
 def test_with_an_engine():
