@@ -40,6 +40,8 @@ ALWAYS_TRACED = (
     "control_plane/recording/test_replayer.py",
     "laboratory/experiment/test_job_models.py",
     "laboratory/experiment/test_job_queues.py",
+    "plugin/test_plain_objects.py",
+    "scheduling/scheduler/test_local_data.py",
     "strategies/gpu/test_fgd.py",
     "strategies/optimal/test_make_room.py",
     "strategies/optimal/test_optimal.py",

@@ -14,6 +14,7 @@ from swarmlab.plugin import Host
 
 ROOT = Path(__file__).resolve().parent.parent
 README = (ROOT / "README.md").read_text()
+REJOIN = ROOT / "examples/scenarios/rejoin.yml"
 
 
 @pytest.fixture
@@ -26,6 +27,7 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_files")
 @pytest.mark.parametrize("plugins", [(), ("./refill.py",)])
+@pytest.mark.quick
 def test_only_the_plugin_refills_the_returned_node(plugins: tuple[str, ...]) -> None:
     result = simulate(Run(workload="shop.yml", strategy="spread", plugins=plugins, metrics=("moves",)))
     assert (result.metrics["moves"], min(tasks[-1] for tasks in result.heat)) == ((1, 1) if plugins else (0, 0))
@@ -37,12 +39,32 @@ def test_the_plugin_keeps_packed_services_apart() -> None:
     assert sorted(tasks[-1] for tasks in result.heat) == [0, 0, 2, 4]
 
 
+@pytest.mark.quick
 def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: Path, monkeypatch) -> None:
     [(moves, gain, command)] = re.findall(r"Rebalancing the .* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
     with Reader(tmp_path, monkeypatch):
         report = run_command(command.split()).out
     assert f"at the cost of {moves} moves" in report
     assert re.findall(r"(?m)^CPU imbalance .* -([\d.]+)%", report) == [gain]
+
+
+@pytest.mark.usefixtures("_files")
+@pytest.mark.quick
+def test_the_plugin_passes_its_ab_test() -> None:
+    result = run_command(["ab", "--jobs=1", "--candidate-plugin=./refill.py", f"--workload={REJOIN}"])
+    assert (result.code, "spread + refill is better than spread" in result.out) == (0, True), result
+
+
+@pytest.mark.usefixtures("needs_solver")
+@pytest.mark.quick
+def test_the_four_strategies_are_compared() -> None:
+    [command] = re.findall(r"(?m)^swarmlab (ab --candidate binpack .*)", README)
+    result = run_command(
+        [*command.split(), "--jobs=1", "--seeds=2", "--workload=poisson:rate=1/s,tasks=6", "--cluster=3x8cpu/32GiB"]
+    )
+    assert re.search(r"(?m)^METRIC +spread +binpack +optimal +rebalance$", result.out), result
+    [(spread, binpack)] = re.findall(r"(?m)^active node count +([\d.]+) +([\d.]+)", result.out)
+    assert float(binpack) < float(spread)
 
 
 def test_the_table_of_strategies_is_complete() -> None:

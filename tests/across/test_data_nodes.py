@@ -217,7 +217,6 @@ def test_a_replica_runs_on_until_the_named_node_takes_it(crowded):
 @pytest.mark.parametrize(
     "then", ["service update --image better db", "service update --data-node 1=w1 db", "node rm --force w3"]
 )
-@pytest.mark.quick
 def test_a_replica_that_is_sent_to_a_drained_node_runs_on(crowded, flags, then):
     cluster = crowded(flags)
     before = cluster.tasks("db")

@@ -188,7 +188,7 @@ class ReplacementSearch:
         assert running == {(api.name_of(each), "last"): each.spec.replicated.replicas for each in services}, self.done
 
 
-@pytest.mark.search(30, quick=6)
+@pytest.mark.search(30, quick=1)
 def test_each_task_that_fits_gets_a_node_in_the_order_of_its_priority(seed):
     search = ReplacementSearch(seed)
     search.step("drain", "large")
@@ -353,7 +353,7 @@ def zone_of(node):
     return node.spec.annotations.labels["zone"]
 
 
-@pytest.mark.search(24, quick=6)
+@pytest.mark.search(24, quick=1)
 def test_replacements_keep_hard_rules_and_updates_end(seed):
     search = HardRuleSearch(seed)
     for _ in range(8):

@@ -109,7 +109,6 @@ def test_an_absolute_entry_of_the_module_path_leads_to_the_commit(pull_request, 
     assert judge("--workload=load.yml")[0] == "worse"
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize(("flags", "verdict"), [((), "worse"), (("--accept-metrics",), "better")])
 def test_the_objective_is_that_of_the_commit(pull_request, flags, verdict):
     pull_request(REPOSITORIES["pack"][0], *REGRESSIONS[6][1:])
@@ -117,7 +116,6 @@ def test_the_objective_is_that_of_the_commit(pull_request, flags, verdict):
     assert (found, "changes the objective" in warnings) == (verdict, True)
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize(
     ("before", "after", "verdict", "asks"),
     [("-", "+", "inconclusive", True), ("+", "-", "worse", True), ("-", "1 - ", "same", False)],

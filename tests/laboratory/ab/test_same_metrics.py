@@ -151,7 +151,6 @@ def test_no_output_flag_changes_the_metrics_of_a_workload(flags):
     assert plain["inflation"] is None
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize("large", ["12cpu/24GiB", "4cpu/24GiB"])
 def test_balance_on_unequal_nodes_is_relative_to_their_capacity(large):
     workload = "services:count=10,replicas=1,cpu=0,memory=0"
@@ -167,7 +166,6 @@ def test_a_strategy_that_moves_tasks_gets_nodes_that_fail_whatever_the_metrics()
     assert "failures:" in ab("--candidate=rebalance", "--horizon=10s", "--metric=packing").out
 
 
-@pytest.mark.quick
 @pytest.mark.parametrize(
     ("observer", "metric", "values", "text"),
     [

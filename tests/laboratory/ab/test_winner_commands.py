@@ -227,7 +227,6 @@ def test_the_baseline_wins_if_the_candidate_is_worse():
         ),
     ],
 )
-@pytest.mark.quick
 def test_the_flag_of_a_standstill_ends_it(service, flag):
     count = service.get("deploy", {}).get("replicas", 1)
     Path("app.yml").write_text("services: " + json.dumps({name: {"image": name, **service} for name in "abcd"}))
