@@ -7,7 +7,7 @@ from durations import ALLOWANCE, BUDGET, ROOT, CaseTime, SlowTest, read_duration
 #: {heading of a use in the README: its test in test_readme.py}
 USES = {
     "Compare four strategies": "test_the_four_strategies_are_compared",
-    "Rebalance when a node rejoins": "test_the_figures_of_the_returning_node_are_those_of_their_command",
+    "Rebalance when a node rejoins": "test_rebalance_refills_the_returned_node",
     "Write a plugin": "test_only_the_plugin_refills_the_returned_node",
     "Run an A/B test in CI": "test_the_plugin_passes_its_ab_test",
 }

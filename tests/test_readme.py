@@ -39,7 +39,13 @@ def test_the_plugin_keeps_packed_services_apart() -> None:
     assert sorted(tasks[-1] for tasks in result.heat) == [0, 0, 2, 4]
 
 
+@pytest.mark.usefixtures("_files")
 @pytest.mark.quick
+def test_rebalance_refills_the_returned_node() -> None:
+    result = simulate(Run(workload="shop.yml", strategy="rebalance", metrics=("moves",)))
+    assert (result.metrics["moves"], min(tasks[-1] for tasks in result.heat)) == (1, 1)
+
+
 def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: Path, monkeypatch) -> None:
     [(moves, gain, command)] = re.findall(r"Rebalancing the .* (\d+) moves.* ([\d.]+) % less.*`swarmlab (.+)`", README)
     with Reader(tmp_path, monkeypatch):
@@ -51,7 +57,7 @@ def test_the_figures_of_the_returning_node_are_those_of_their_command(tmp_path: 
 @pytest.mark.usefixtures("_files")
 @pytest.mark.quick
 def test_the_plugin_passes_its_ab_test() -> None:
-    result = run_command(["ab", "--jobs=1", "--candidate-plugin=./refill.py", f"--workload={REJOIN}"])
+    result = run_command(["ab", "--jobs=1", "--seeds=4", "--candidate-plugin=./refill.py", f"--workload={REJOIN}"])
     assert (result.code, "spread + refill is better than spread" in result.out) == (0, True), result
 
 
