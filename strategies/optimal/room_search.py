@@ -92,11 +92,12 @@ class RoomSearch:
         self._released = {service: _released_amounts(group, view.nodes) for service, group in self.movable.items()}
         self._tasks: dict[ServiceId, ServiceTasks] = {}
         self._tries = TRIES
+        self._has_left_out = False
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether the search has used up its tries."""
-        return self._tries <= 0
+        """Whether the search has used up its tries, or has had more than `SETS` to compare."""
+        return self._tries <= 0 or self._has_left_out
 
     def make_room(self, group: Group) -> bool:
         """Find room for one more task of the group. Return whether there is any; if not, nothing changes."""
@@ -211,6 +212,7 @@ class RoomSearch:
         # A service that releases nothing of what is missing may still hold a port.
         useful = [service for service in here if not lacking or any(released((service,)))]
         useful.sort(key=lambda service: (released((service,)), service))
+        self._has_left_out |= math.comb(max(0, len(useful) + size - 1), size) > SETS
         for services in islice(combinations_with_replacement(useful, size), SETS):
             counts = Counter(services)
             if any(count > len(here[service]) for service, count in counts.items()):

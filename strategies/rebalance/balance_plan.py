@@ -83,7 +83,7 @@ class BalancePlan:
         self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
         #: The cluster after the moves so far.
         self._result = restored.state
-        #: Whether the last search has ended at a limit.
+        #: Whether a search has ended at a limit.
         self._is_cut_short = False
 
     def level(self, *, is_requested: bool) -> None:
@@ -145,7 +145,7 @@ class BalancePlan:
             left = search.relieve(self._move_price, MOVE_PRICE if self._rules.stop else self._move_price)
             if not search.is_refused:
                 break
-        self._is_cut_short = search.is_cut_short
+        self._is_cut_short |= search.is_cut_short
         return left
 
     def _with_numbers(self, branch: ClusterView, plan: ServicePlan) -> ClusterView:
@@ -166,7 +166,7 @@ class BalancePlan:
             found = run(search)
             if not search.is_refused:
                 break
-        self._is_cut_short = search.is_cut_short
+        self._is_cut_short |= search.is_cut_short
         return found if found is None or self._room is None else reduce(self._with_numbers, plans, found)
 
     @cached_property
@@ -325,7 +325,8 @@ class BalancePlan:
                 if plan.update(branch):
                     branch = self._with_numbers(branch, plan)
             if branch is before:
-                break
+                return branch
+        self._is_cut_short = True
         return branch
 
     def _is_depended_pod(self, service: ServiceView) -> bool:

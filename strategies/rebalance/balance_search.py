@@ -89,10 +89,10 @@ class BalanceSearch:
         return self._adopt(self._descend(self._numbers, heights, levels=bool(weights), tries_all=tries_all))
 
     def _close_fuller_nodes(self, load: ReservedLoad) -> None:
-        """Keep each service on the emptiest of its nodes. A single task may exceed their level, and seem too much."""
+        """Keep services on their lightly loaded nodes. A single task may exceed the level there, and seem too much."""
         problem = self._problem
-        if (fuller := load.find_fuller(problem.limit > 0)) is not None:
-            np.minimum(problem.limit, problem.held, out=problem.limit, where=fuller)
+        if (fuller := load.find_fuller(problem.held)) is not None:
+            problem.limit[fuller] = 0
 
     def _add_load(self, load: NodeLoadModel, needs: Floats, tasks: Counts, price: float) -> Callable[[Floats], Floats]:
         """Set the costs, and return `heights` for the search. `tasks`: those of the problem, as `load` has them."""

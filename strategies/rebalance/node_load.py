@@ -140,16 +140,15 @@ class ReservedLoad(NodeLoadModel):
         found: Floats = (np.maximum(distances - self._slack, 0.0) ** 2 + within * distances**2).sum(axis=0)
         return found
 
-    def find_fuller(self, allowed: Flags) -> Flags | None:
-        """Return which nodes should be clearly fuller than an allowed one; None if all have one level.
+    def find_fuller(self, held: Counts) -> Flags | None:
+        """Return which nodes should be clearly fuller than all that run a group; None if all have one level.
 
-        `allowed` and the result have a row for each node, and a column for each group.
+        `held` and the result have a row for each node, and a column for each group.
         """
         if not np.ptp(self._fullness[self.usable]):
             return None
-        fullness = np.broadcast_to(self._fullness[:, None], allowed.shape)
-        lowest = fullness.min(axis=0, where=allowed & self.usable[:, None], initial=np.inf)
-        fuller: Flags = fullness > CLEARLY_FULLER * lowest
+        fullness = np.broadcast_to(self._fullness[:, None], held.shape)
+        fuller: Flags = fullness > CLEARLY_FULLER * fullness.max(axis=0, where=held > 0, initial=0.0)
         return fuller
 
     def need(self, group: Group, task: TaskView | None = None) -> Floats:  # noqa: ARG002

@@ -97,10 +97,11 @@ class ReachableLoad:
         pools.sort(key=lambda pool: np.count_nonzero(pool[0]))
         sizes = sizes * self._usable
         found = NodeTargets.of_mean(amounts, sizes)
+        medians = np.median(np.hstack([needs for _, _, needs in pools] or [np.zeros((len(sizes), 1))]), axis=1)
         for row, mean in enumerate(found.shares.max(axis=1, initial=0.0).tolist()):
             filling = _WaterFilling(amounts[row], sizes[row], mean)
             for nodes, places, needs in pools:
-                filling.add_pool(nodes, places, needs[row])
+                filling.add_pool(nodes, places, needs[row], medians[row])
             found.shares[row], found.levels[row] = filling.level()
         return found
 
@@ -116,16 +117,19 @@ class _WaterFilling:
         #: The nodes and the movable load of each pool.
         self._pools: list[tuple[Ints, float]] = []
 
-    def add_pool(self, accepting: Flags, places: Ints, needs: Floats) -> None:
-        """Take the tasks at `places` off their nodes."""
+    def add_pool(self, accepting: Flags, places: Ints, needs: Floats, median: float) -> None:
+        """Take the tasks at `places` off their nodes, except for one huge task of each node."""
         nodes = (accepting & self._counts).nonzero()[0]
         places, needs = places[self._counts[places]], needs[self._counts[places]]
         if not len(places):
             return
         largest_load = self._amounts[nodes].sum() / self._sizes[nodes].sum() * self._sizes[nodes].max()
-        needs = needs * (needs <= max(HUGE_TASKS * np.median(needs), HUGE_NODES * largest_load))
-        np.subtract.at(self._held, places, needs)
-        self._pools.append((nodes, float(needs.sum())))
+        is_huge = needs > max(HUGE_TASKS * median, HUGE_NODES * largest_load)
+        staying = np.zeros(len(self._held))
+        np.maximum.at(staying, places[is_huge], needs[is_huge])
+        taken = np.bincount(places, needs, len(staying)) - staying
+        self._held -= taken
+        self._pools.append((nodes, float(taken.sum())))
 
     def level(self) -> tuple[Floats, Floats]:
         """Return a row of each field of `NodeTargets`."""

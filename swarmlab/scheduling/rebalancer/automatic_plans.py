@@ -17,6 +17,7 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.framework.component import Effect, Record
 from swarmlab.plugin import PluginError, Trigger
 from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
+from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import PROMISE_KIND, load_promise, promise_id
 from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
@@ -29,7 +30,7 @@ from swarmlab.scheduling.rebalancer.plan_timing import PlanTiming, RebalancerTim
 from swarmlab.scheduling.rebalancer.planner import explain_short_nodes, find_advice, plan_moves
 from swarmlab.scheduling.rebalancer.rebalancer_term import RebalancerTerm
 from swarmlab.scheduling.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
-from swarmlab.scheduling.rebalancer.short_nodes import ShortNodes
+from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
@@ -40,6 +41,8 @@ from swarmlab.scheduling.scheduler.scheduler import fault_records
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)
 #: A new leader has no samples of the workers. Plans that read the usage wait so long for them.
 FIRST_SAMPLES = api.Duration(45 * api.SECOND)
+#: The status of a large cluster repeats its note for so long.
+ADVICE_INTERVAL = api.Duration(30 * api.SECOND)
 
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
@@ -88,6 +91,9 @@ class AutomaticPlans:
         self.short_nodes = ShortNodes()
         #: A version of the view, and such nodes in it.
         self._found = -1, ShortNodes()
+        self._found_at = api.Instant(0)
+        #: Those of the last plan of the proposers in use, also of a requested one.
+        self.faults: tuple[api.PluginError, ...] = ()
 
     @property
     def memory(self) -> PlanningMemory:
@@ -246,19 +252,22 @@ class AutomaticPlans:
 
     def read_advice(self, now: api.Instant) -> api.RebalanceNote | None:
         """Return the note about a failed proposer, or else about the nodes that a step of the owner would refill."""
-        return self._failure or (None if self._term.executor.is_busy else self._find_short_nodes(now).note)
+        if self._failure or self._term.executor.is_busy:
+            return self._failure
+        if now - self._found_at < ADVICE_INTERVAL and sum(map(is_live, self._term.view.tasks())) > MOST_TASKS:
+            return self._found[1].note
+        return self._find_short_nodes(now).note
 
     @property
     def _failure(self) -> api.RebalanceNote | None:
-        faults = self._last_plan.faults if self._last_plan else ()
-        return explain_failure(self._host, self._host.registry.proposers, faults)
+        return explain_failure(self._host, self._host.registry.proposers, self.faults)
 
     def _find_short_nodes(self, now: api.Instant) -> ShortNodes:
         term = self._term
         if self._failure:
-            return ShortNodes()
+            return self.short_nodes
         if self._found[0] != term.view.version:
-            self._found = term.view.version, ShortNodes()
+            self._found, self._found_at = (term.view.version, ShortNodes()), now
             # A simulation has the note at its end. The status names a conflict of strategies.
             with suppress(PluginError):
                 if self._host.real_time:
@@ -407,7 +416,7 @@ class AutomaticPlans:
         halted = "" if self._term.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self._term.mode != TRIAL
         wanted = (*plan.moves, *(move for move in plan.refused if move.why == ASLEEP))
-        self._last_plan = plan
+        self._last_plan, self.faults = plan, plan.faults
         self.awaited_nodes = frozenset(move.to for move in wanted if self._term.mode != TRIAL)
         if (
             plan.moves

@@ -226,6 +226,8 @@ class ManualPlans(Struct, eq=False):
             plan = plan_room(waiting[0], context, self.host, proposers, scope)
         else:
             plan = plan_moves(context, self.host, proposers, scope)
+            if plan.strategy == join_names(self.host.registry.proposers):
+                self.rebalancer.automatic.faults = plan.faults
         for fault in plan.faults:
             # A fault for one service does not hold up the moves of others.
             if fault.hook not in GROUP_HOOKS or not (plan.moves or scope.services):

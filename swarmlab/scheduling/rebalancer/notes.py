@@ -64,7 +64,7 @@ def explain_failure(
     errors |= {(fault.plugin, fault.hook): str(fault) for fault in faults}
     for proposer in proposers:
         if error := errors.get((proposer.name, proposer.hook)):
-            return api.RebalanceNote.of("failure", f"{proposer.name} has failed, and moves no tasks", error)
+            return api.RebalanceNote.of("failure", "planning has failed", error)
     return None
 
 

@@ -98,11 +98,12 @@ def plan_moves(
 
 
 def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:
-    """Return `explain_short_nodes` for a live cluster as it is."""
-    if join_names(proposers) != QUICK_STRATEGY:
+    """Return `explain_short_nodes` for a live cluster as it is. A large one needs `context.columns`, for speed."""
+    is_large = sum(map(is_live, context.snapshot.tasks())) > MOST_TASKS
+    if join_names(proposers) != QUICK_STRATEGY or (is_large and context.columns is None):
         return ShortNodes()
     view = create_view(context, host, SlotRules(context))
-    if view.nodes.tasks.sum() > MOST_TASKS and not view.cost_plugins:
+    if is_large and not view.cost_plugins:
         return StandstillNotes(view, context, proposers, None).find_blocked()
     return explain_short_nodes(view, context, host, proposers, is_real=True)
 

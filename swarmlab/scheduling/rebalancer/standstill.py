@@ -119,7 +119,7 @@ class StandstillNotes:
             return ShortNodes()
         at = min(short, key=lambda place: nodes.guests[place] / self._shares[place])
         why, blocked = self._explain_short(at, is_unhelped=False)
-        if blocked < self._shares[at] - nodes.guests[at]:
+        if blocked < min(self._shares[at] - nodes.guests[at], MOST_TRIES / 2):  # It counts only the tried moves.
             return ShortNodes()
         state = format_state([nodes.hostnames[at]], nodes.guests[at], self._shares[at])
         limit = f"; above {MOST_TASKS} tasks, only 'swarmlab rebalance plan' shows what a permission would gain"

@@ -120,7 +120,7 @@ class TargetSearch:
         made: list[Move] = []
         # Each entry holds a branch, so those that backtracking cannot reach are dropped.
         stack = deque([self._find_steps(self._view, moves[0], emptied)], MAX_BACKTRACKS)
-        backtracks = 0
+        backtracks, self._has_left_out = 0, False
         while stack and backtracks < MAX_BACKTRACKS:
             if step := next(stack[-1], None):
                 made += step.moves

@@ -97,6 +97,30 @@ def test_a_small_task_stays_beside_a_database_and_a_large_one_leaves():
     assert [move.to for move in large.moves] == ["app1"]
 
 
+def test_a_replica_on_a_large_idle_node_does_not_hold_the_other_one():
+    free = [each for n in range(6) for each in running(f"free{n}", ["app0", "data0"], 0.8)]
+    bound = [each for n in range(4) for each in running(f"s{n}", ["app0", "app1", "app2"], 0.7, constraints=APP)]
+    assert len(plan(pool("app", [8] * 3), pool("data", [64]), free, bound).moves) == 4
+
+
+def test_a_database_without_constraints_is_not_poured_over_the_other_nodes():
+    others = [*pool("app", [8] * 3), *pool("data", [8] * 2), *pairs(15, cpus=0.02, constraints=APP)]
+    alone = plan(others, running("db", ["data0", "data1"], 6, constraints=DATA))
+    assert len(plan(others, running("db", ["data0", "data1"], 6)).moves) == len(alone.moves) >= 7
+
+
+def test_two_huge_tasks_on_one_node_are_parted():
+    databases = [each for n in (1, 2) for each in running(f"db{n}", ["data0", f"data{n}"], 3, constraints=DATA)]
+    assert len(plan(pool("app", [8] * 2), pool("data", [8] * 12), pairs(9, constraints=APP), databases).moves) == 1
+
+
+def test_reserved_tasks_among_many_unreserved_ones_keep_the_price_of_their_moves():
+    places = ["app0", "app1"], ["app2", "app3"]
+    small = [each for n in range(20) for each in running(f"s{n}", places[n % 2])]
+    large = [each for n in range(4) for each in running(f"l{n}", places[n % 2], 1 + 0.03 * (n % 2))]
+    assert plan(pool("app", [8] * 4), small, large, strategy="optimal-moves").moves == ()
+
+
 def test_the_only_movable_tasks_go_to_empty_nodes_although_they_cannot_fill_all():
     singles = [each for n in range(20) for each in running(f"one{n}", [f"app{n % 2}"])]
     assert len(plan(pool("app", [8] * 8), singles, pairs(1)).moves) == 2
@@ -147,11 +171,11 @@ def test_an_exception_is_the_only_reason_until_the_strategy_works_again(monkeypa
         patch.setattr(Rebalance, "rebalance", lambda self, view, trigger: [][0])
         cluster.wait(1)
         advice = cluster.manager.rebalance_status().advice
-        assert advice.startswith("rebalance has failed, and moves no tasks: ")
+        assert advice.startswith("planning has failed: rebalance: ")
         assert "IndexError" in advice
         assert [*map(str, cluster.manager.explain_standstill())] == [advice]
         assert [*cluster.records("rebalance-plan")[-1]["notes"]] == [advice]
-    cluster.wait(20)
+    cluster.manager.rebalance_plan(api.RebalanceOrder())
     assert "allow=one-replica" in cluster.manager.rebalance_status().advice
 
 
@@ -178,6 +202,7 @@ def test_a_plan_says_that_its_search_was_cut_short(strategy, limits, monkeypatch
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_the_status_of_a_large_cluster_names_the_obstacle(replicas, monkeypatch):
     set_limit(monkeypatch, "swarmlab.scheduling.rebalancer.short_nodes", "MOST_TASKS", 5)
+    set_limit(monkeypatch, "swarmlab.scheduling.rebalancer.standstill", "MOST_TRIES", 3)
     cluster = start(replicas=replicas)
     cluster.manager._rebalancer.term.host.real_time = True
     for minutes in (0, 3):
