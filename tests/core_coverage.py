@@ -40,7 +40,6 @@ ALWAYS_TRACED = (
     "control_plane/recording/test_replayer.py",
     "laboratory/experiment/test_job_models.py",
     "laboratory/experiment/test_job_queues.py",
-    "plugin/test_plain_objects.py",
     "scheduling/scheduler/test_local_data.py",
     "strategies/gpu/test_fgd.py",
     "strategies/optimal/test_make_room.py",
@@ -49,7 +48,7 @@ ALWAYS_TRACED = (
     "strategies/slurm/test_slurm_queue.py",
 )
 #: A slow test is traced if all its cases together take less than this.
-TRACED_SECONDS = 0.6
+TRACED_SECONDS = 2.0
 #: The tracers of the main thread and of new threads, while they are removed.
 _TRACERS = pytest.StashKey[tuple]()
 
