@@ -1,6 +1,7 @@
 """Random scenarios end no worse than under the last two releases, unless `worse_outcomes.py` has a reason.
 
 With SWARMLAB_TEST_COMMIT, the search examines that commit instead of the working tree.
+Of `--wait`, it compares one poll of each service, and not the timeouts.
 """
 
 import os
@@ -15,7 +16,7 @@ import yaml
 from compat.compared_scenarios import draw_compared_scenario
 from compat.outcomes import Outcomes
 from compat.releases import HERE, RELEASES
-from compat.worse_outcomes import HIDDEN, RUNNING, find_worse, is_accepted
+from compat.worse_outcomes import HIDDEN, RUNNING, find_worse, is_accepted, to_state
 from fleet.earlier_release import unpack_release
 
 from swarmlab.sim.soak.random_scenarios import write_scenario
@@ -74,6 +75,16 @@ def check_seed(play, seed):
 @pytest.mark.search(30)
 def test_no_outcome_is_worse_than_under_a_release(play, seed):
     check_seed(play, seed)
+
+
+@one_process
+def test_most_scenarios_are_compared_to_their_end(play):
+    """A comparison ends at the first difference, so another tie-break could leave only the first rounds."""
+    whole = 0
+    for scenario in map(draw_compared_scenario, range(8)):
+        rounds = zip(play(RELEASES[-1].commit, scenario), play(EXAMINED, scenario), strict=True)
+        whole += all(to_state(old) == to_state(new) for old, new in rounds)
+    assert whole >= 6
 
 
 @pytest.mark.long

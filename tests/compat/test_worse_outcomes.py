@@ -63,6 +63,8 @@ def list_unexplained(old, new, version="0.8.0"):
         ("db", {}, {"failures": 5}, []),
         ("db", {}, {"failures": 6}, [RESTARTS]),
         ("db", {}, {"stops": 1}, [RESTARTS]),
+        ("db", {}, {"stops": 1, "failures": 1}, [RESTARTS]),
+        ("backup", {}, {"pending": ("waits for its volume rows on n2", "full")}, [PENDING]),
         ("db", {}, PAUSED | {"failures": 1, "nodes": ()}, [RUNNING]),
         ("db", {}, {"failures": 1, "succeeds": False}, [WAIT]),
         ("db", {}, {"pending": ("waits for its volume rows on n2",)}, [PENDING]),
@@ -81,6 +83,7 @@ def test_a_global_task_may_yield_only_to_a_waiting_replica_and_only_in_one_relea
     locked_out, yielded = a_checkpoint(db=BLOCKED), a_checkpoint(agent={"nodes": ()})
     assert list_unexplained(locked_out, yielded, "0.9.0") == []
     assert list_unexplained(locked_out, yielded, "0.10.0") == [RUNNING]
+    assert list_unexplained(locked_out, a_checkpoint(agent={"nodes": ()}, db={"nodes": ("n2",)})) == [RUNNING]
     assert list_unexplained(a_checkpoint(), yielded, "0.9.0") == [RUNNING]
 
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from compat.outcomes import ComparedScenario, Outcomes, ServiceOutcome, VolumeService
 
+from swarmlab.api import parse_duration, seconds
 from swarmlab.api.quantities import natural_sort_key
 
 #: After this many failures of a service, its node comes last.
@@ -69,9 +70,14 @@ class WorseOutcome(NamedTuple):
         return COSTS[self.loss](self.new) - COSTS[self.loss](self.old)
 
     @property
+    def lost_nodes(self) -> set[str]:
+        return set(self.old.nodes) - set(self.new.nodes)
+
+    @property
     def entries(self) -> dict[str, VolumeService]:
-        """All services of the scenario, as they were first deployed."""
-        return {name: entry for event in self.scenario.events for name, entry in (event.deploy or {}).items()}
+        """The services so far, as they were first deployed. Removed ones are included, since their volumes remain."""
+        events = [event for event in self.scenario.events if parse_duration(event.at) < seconds(self.second)]
+        return {name: entry for event in events for name, entry in (event.deploy or {}).items()}
 
     @property
     def entry(self) -> VolumeService:
@@ -99,8 +105,11 @@ def job_waits_for_the_volume_of_a_service(worse: WorseOutcome) -> bool:
     """A backup on another node would read an empty volume. So it waits for the node on which a service has written."""
     volume = worse.entry.volume
     is_shared = any(entry.volume == volume and not entry.is_job for entry in worse.entries.values())
-    waits = any(f"waits for its volume {volume} on" in reason for reason in worse.new.pending)
-    return worse.loss in (RUNNING, UPDATED, PENDING, WAIT) and worse.entry.is_job and is_shared and waits
+    waiting = sum(f"waits for its volume {volume} on" in reason for reason in worse.new.pending)
+    if not (worse.entry.is_job and is_shared and waiting):
+        return False
+    not_created = max(worse.new.undone - len(worse.new.pending), 0)  # They come after the waiting tasks.
+    return worse.loss in (RUNNING, UPDATED, PENDING, WAIT) and worse.amount <= waiting + not_created
 
 
 def task_tries_the_node_of_its_volume_or_followers(worse: WorseOutcome) -> bool:
@@ -114,8 +123,10 @@ def task_tries_the_node_of_its_volume_or_followers(worse: WorseOutcome) -> bool:
         return False
     if worse.entry.restart.condition == "none" and worse.loss in (RUNNING, UPDATED, WAIT):
         return worse.amount <= attempts
+    if worse.loss == RESTARTS:
+        return worse.amount <= attempts
     is_stopped = "rolled back" in worse.new.output or "update paused" in worse.new.output
-    return worse.loss == RESTARTS or (worse.loss in (UPDATED, WAIT) and is_stopped)
+    return worse.loss in (UPDATED, WAIT) and is_stopped
 
 
 def late_node_pauses_a_global_update(worse: WorseOutcome) -> bool:
@@ -137,7 +148,7 @@ def update_passes_an_excluded_node(worse: WorseOutcome) -> bool:
 
 def job_returns_to_its_volume_on_a_full_node(worse: WorseOutcome) -> bool:
     """A pending task used to get the place that the job had left. The job must gain as many replicas as that loses."""
-    lost = set(worse.old.nodes) - set(worse.new.nodes)
+    lost = worse.lost_nodes
     if not (lost and worse.new.pending and worse.loss in (RUNNING, UPDATED, PENDING)):
         return False
     for name, outcome in worse.later.items():
@@ -151,6 +162,9 @@ def global_task_yields_to_the_service_that_it_avoids(worse: WorseOutcome) -> boo
     """It used to lock that service out. Each node that it gives up must run a replica that was pending."""
     avoided = {name for name in worse.later if worse.read_partner(name, "!=") == worse.name}  # Terms are symmetric.
     avoided.add(worse.read_partner(worse.name, "!="))
+    taken = {node for name in avoided & worse.later.keys() for node in worse.later[name].nodes}
+    if not worse.lost_nodes <= taken:
+        return False
     gained = sum(map(worse.count_gained, avoided))
     is_global = worse.entry.mode.startswith("global")
     return worse.loss in (RUNNING, UPDATED, PENDING) and is_global and worse.amount <= gained
