@@ -125,13 +125,15 @@ def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view
     group, counts = view.register_group(group), view.table.tasks_of(service).astype(np.int64)
     view = view.after(Placement(group.id, np.flatnonzero(counts), -counts[counts > 0]))
     slots, candidates = list(places), np.array([*places.values()], np.int64)
-    while unmet := [*_find_unmet(service, view)]:
+    unmet = [*_find_unmet(service, view)]
+    while unmet:
         followers = np.sum([each.followers[candidates] for each in unmet], axis=0)
         if not followers.any():
             break
         best = int(followers.argmax())
         weights[slots[best]] = int(followers[best])
-        view = view.after(Placement(group.id, candidates[[best]], np.ones(1, np.int64)))
+        for each in unmet:
+            each.followers[each.domains == each.domains[candidates[best]]] = 0
     return weights
 
 
