@@ -208,10 +208,10 @@ def test_followers_that_are_being_removed_need_no_replica():
     assert scheduler.weigh_replicas(needed.service_id, nodes, [task.id for task in lab.tasks("web")], view, now) == {}
 
 
-@pytest.mark.parametrize(("seconds", "held"), [(59, 1), (60, 0)])
-def test_a_task_that_is_never_allocated_holds_its_node_for_a_minute(seconds, held):
+@pytest.mark.parametrize(("term", "seconds", "held"), [("!=db", 59, 1), ("!=db", 60, 0), ("==db", 0, 0)])
+def test_a_task_that_is_never_allocated_holds_its_node_for_a_minute(term, seconds, held):
     lab, snapshots = AffinityHarness(2), []
-    lab.put("batch", term="service!=db", **GLOBAL)
+    lab.put("batch", term=f"service{term}", **GLOBAL)
     lab.cluster.subscribe(lambda event: snapshots.append(event.view))
     lab.put("db", on="w1")
     [db], tasks = lab.tasks("db"), list(lab.tasks("batch"))
@@ -234,3 +234,21 @@ def test_a_smaller_service_goes_before_the_global_one_that_avoids_it(term, prior
     db = replace(view.group_of("db", count), priority=priority)
     smaller, _ = find_smaller_rivals([view.group_of("batch", 3)], [db], view, has_gangs=False)
     assert (db.id in smaller) == goes_first
+
+
+def test_an_unrelated_global_service_does_not_change_the_order_of_rivals():
+    lab = AffinityHarness(2)
+    lab.put("logs", wait=0, **GLOBAL)
+    lab.put("db", wait=0)
+    lab.put("batch", term="service!=db", **GLOBAL)
+    assert [len(lab.running(name)) for name in ("logs", "db", "batch")] == [2, 1, 1]
+
+
+def test_a_completed_job_holds_no_zone():
+    lab = AffinityHarness(2)
+    lab.models["db", "w1"] = TaskModel(run=RandomDuration.parse("1s"))
+    lab.put("db", on="w1", replicated=None, replicated_job=api.ReplicatedJob(1, 1))
+    lab.cluster.kill_worker("w1")
+    lab.run(60)
+    lab.put("batch", term="service!=db domain=engine.labels.zone", **GLOBAL)
+    assert lab.running("batch") == ["w0"]
