@@ -252,3 +252,31 @@ def test_a_completed_job_holds_no_zone():
     lab.run(60)
     lab.put("batch", term="service!=db domain=engine.labels.zone", **GLOBAL)
     assert lab.running("batch") == ["w0"]
+
+
+@pytest.mark.parametrize("history", [5, 50])
+def test_a_corrected_partner_returns_if_it_has_failed_elsewhere_too(history):
+    lab = AffinityHarness(history=history)
+    lab.put("db")
+    lab.put("web", 2, "service==db")
+    home = lab.running("db")
+    lab.models = {("db", f"w{number}"): CRASHES for number in range(3)}
+    lab.put("db", cpus=1, wait=41)
+    assert len({task.node_id for task in lab.tasks("db") if task.status.state is api.TaskState.FAILED}) == 2
+    lab.models = {}
+    lab.put("db", cpus=2)
+    assert lab.running("db") == home
+
+
+def test_a_scale_down_ignores_the_leaving_tasks_of_a_removed_node():
+    lab, snapshots = AffinityHarness(2), []
+    lab.put("db", 2)
+    lab.put("web", 2, "service==db")
+    kept, lost = sorted(lab.tasks("db"), key=lab.node_of)
+    lab.cluster.subscribe(lambda event: snapshots.append(event.view))
+    lab.cluster.request_with_retry(
+        lambda view, ids, now: controlapi.remove_node(view, lost.node_id, force=True, now=now)
+    )
+    view = next(each for each in snapshots if each.node(lost.node_id) is None)
+    scheduler, now = Scheduler(lab.cluster.host, random.Random(0)), lab.cluster.events.now
+    assert scheduler.weigh_replicas(kept.service_id, {kept.slot: kept.node_id}, [lost.id], view, now) == {kept.slot: 1}

@@ -4,7 +4,6 @@ Each is offered first, and only the nodes that suit these followers. If that fai
 A scale-down keeps the replicas that would be awaited in this way.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -81,7 +80,8 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             break
         followers = np.sum([each.followers for each in unmet], axis=0)
         is_reliable = view.nodes.failures_of(group) < FAILURES
-        is_reliable &= ~view.table.base.to_flags(_list_abandoned_nodes(task, view))
+        if (abandoned := _find_abandoned_place(task, view)) is not None:
+            is_reliable[abandoned] = False
         faulty = []
         if followers[~is_reliable].any() and view.capacity(group)[is_reliable].any():
             followers = followers * is_reliable  # They gain nothing from a partner that does not run.
@@ -102,12 +102,16 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
     return view
 
 
-def _list_abandoned_nodes(task: api.Task, view: SchedulerView) -> list[api.NodeId]:
-    """Return the nodes that the slot has left after a crash loop. Recent failures count only for one version."""
+def _find_abandoned_place(task: api.Task, view: SchedulerView) -> int | None:
+    """Return the node that the slot has left after a crash loop, unless it has failed elsewhere since.
+
+    The recent failures of a node do not show that, because they count only for one version.
+    """
     earlier = [each for each in tasks_at(view.snapshot, SlotKey(task.service_id, task.slot)) if each.node_id]
-    failed = (each for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED))
-    counts = Counter(each.node_id for each in failed)
-    return [node for node, count in counts.items() if count >= LOOP and node != earlier[-1].node_id]
+    failed = [each.node_id for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)]
+    if not failed or failed[-1] == earlier[-1].node_id:
+        return None
+    return view.nodes.index(failed[-1]) if failed.count(failed[-1]) >= LOOP else None
 
 
 def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:
