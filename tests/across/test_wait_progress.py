@@ -1,6 +1,8 @@
 """Without --timeout, --wait goes on while there is progress. Each poll advances the virtual time by two seconds."""
 
 import json
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -229,3 +231,45 @@ def test_a_job_may_wait_for_the_capacity_of_another(cluster, tmp_path, memory, r
     other = {"resources": {"reservations": {"cpus": "3", "memory": memory}}, "placement": {"constraints": rules}}
     code, seconds = measure(cluster, write_stack(tmp_path, a=job, b=job | other))
     assert (code, seconds < 45) == (expected, bool(expected))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("job_node", "expected"), [("w1", 0), ("w2", 3)])
+def test_a_global_task_may_wait_for_a_job_on_its_node(cluster, tmp_path, job_node, expected):
+    cluster.model("s_a", "box:1", run="70s")
+    cluster.model("s_b", "box:1", run="1s")
+    if job_node == "w2":
+        cluster.type("service create --name full --reserve-cpu 4 --constraint node.hostname==w1 v1")
+    size = {"resources": {"reservations": {"cpus": "3" if job_node == "w1" else "1"}}}
+    job = size | {"mode": "global-job", "placement": {"constraints": [f"node.hostname=={job_node}"]}}
+    code, seconds = measure(cluster, write_stack(tmp_path, a=job, b=size | {"mode": "global-job"}))
+    assert (code, seconds < 50) == (expected, bool(expected))
+
+
+@pytest.mark.slow
+def test_a_task_may_wait_for_the_slow_stop_of_another_service(cluster):
+    cluster.model("a", "v1", stop="50s")
+    cluster.type("service create --name a --replicas 2 --reserve-cpu 3 --stop-grace-period 1m v1")
+    cluster.type("service create --name b --replicas 0 --reserve-cpu 3 v1")
+    code, seconds = measure(cluster, "service scale --wait a=0 b=2")
+    assert (code, seconds >= 50) == (0, True)
+
+
+def test_a_drain_ignores_a_service_that_was_stuck_before(cluster):
+    cluster.type("service create --name huge --reserve-cpu 9 v1", "service create --name web --replicas 2 v1")
+    assert cluster.run("node drain --wait w1").code == 0
+
+
+def test_the_stopped_task_of_a_drained_node_is_no_failure(cluster, tmp_path):
+    line = write_stack(tmp_path, web={"mode": "global"})
+    cluster.type(line, "node drain w1")
+    assert cluster.run(line).code == 0
+
+
+@pytest.mark.parametrize(("services", "period"), [("a", 0.1), ("abcd", 0.4), ("abcdefghijk", 1.0)])
+def test_a_larger_stack_is_polled_less_often(cluster, tmp_path, monkeypatch, services, period):
+    sleep = AsyncMock()
+    monkeypatch.setattr(convergence, "_PERIOD", 0.1)
+    monkeypatch.setattr(convergence, "asyncio", SimpleNamespace(sleep=sleep))
+    cluster.type(write_stack(tmp_path, **{name: {} for name in services}))
+    assert sleep.await_args_list[0].args == (period,)

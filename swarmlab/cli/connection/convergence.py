@@ -27,8 +27,9 @@ from swarmlab.formats.notation.errors import CommandError
 from swarmlab.formats.notation.terminal import printable
 from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
 
-#: Seconds between two polls.
+#: Seconds between two polls: for each service of a deployment that they read, and at most.
 _PERIOD = 0.1
+_LONGEST_PERIOD = 1.0
 #: A global service without tasks has converged this time after its last change, in nanoseconds: no node is suitable.
 _EMPTY = 1_000_000_000
 #: Maximum number of tasks for which the timeout message has a reason.
@@ -73,7 +74,7 @@ async def wait_for(
         CommandError: A task is blocked, or --timeout ended first; the message has the progress and the reasons.
     """
     if should_wait(options):
-        await _poll(client, options, WaitLimit(options), partial(condition, client, *args, **kwargs))
+        await _poll(client, options, WaitLimit(options), partial(condition, client, *args, **kwargs), _PERIOD)
 
 
 async def wait_for_deployment(
@@ -84,14 +85,17 @@ async def wait_for_deployment(
     for at, service_id in enumerate(service_ids):
         limit.renew_deadline()
         watched = service_ids[at:] if limit.needs_milestones else [service_id]
-        await _poll(
-            client, options, limit, partial(_first_deployed, client, watched, service_ids, rolled_back=rolled_back)
-        )
+        condition = partial(_first_deployed, client, watched, service_ids, rolled_back=rolled_back)
+        await _poll(client, options, limit, condition, min(_PERIOD * len(watched), _LONGEST_PERIOD))
         yield service_id
 
 
 async def _poll(
-    client: Client, options: argparse.Namespace, limit: WaitLimit, condition: Callable[[], Awaitable[ConvergenceStatus]]
+    client: Client,
+    options: argparse.Namespace,
+    limit: WaitLimit,
+    condition: Callable[[], Awaitable[ConvergenceStatus]],
+    period: float,
 ) -> None:
     progress = ProgressLine(quiet=bool(options.quiet))
     unblocked_at = time.monotonic()
@@ -115,7 +119,7 @@ async def _poll(
             text = "; ".join(dict.fromkeys(parts[name].text for name in overdue))
             reasons = await _reasons(client, [task for name in overdue for task in parts[name].delayed_tasks])
             raise CommandError("\n".join([f"not done after {limit.text}: {text}", *reasons]), Exit.TIMED_OUT)
-        await asyncio.sleep(_PERIOD)
+        await asyncio.sleep(period)
 
 
 class ProgressLine:
@@ -230,19 +234,23 @@ async def _first_deployed(
 
 async def _find_releasing(client: Client, late: Sequence[api.Task], tasks: Sequence[api.Task]) -> list[api.Task]:
     """Return the tasks of jobs, and the stopping ones, whose end may free a node for a pending one of `late`."""
-    from swarmlab.scheduling.facts.task_states import reservations, waits_for_room
+    from swarmlab.scheduling.facts.task_states import reservations
 
     ending = [task for task in tasks if task.job_iteration is not None or _is_leaving(task)]
-    if not ending or (pending := next(filter(waits_for_room, late), None)) is None:
+    pending = [task for task in late if task.status.state is api.TaskState.PENDING]
+    if not ending or not pending:
         return []
     from swarmlab.scheduling.facts.constraint import meets_constraints  # A slow import.
 
-    wanted, suitable = reservations(pending.spec), set[api.NodeId]()
+    spec, suitable = pending[0].spec, set[api.NodeId]()
+    wanted = reservations(spec)
     for node in await client.list_nodes():
-        total = (node.description.resources if node.description else None) or api.Resources()
-        is_large_enough = wanted.nano_cpus <= total.nano_cpus and wanted.memory_bytes <= total.memory_bytes
-        if is_large_enough and meets_constraints(pending.spec, node):
-            suitable.add(node.id)
+        if total := node.description.resources if node.description else None:
+            is_large_enough = wanted.nano_cpus <= total.nano_cpus and wanted.memory_bytes <= total.memory_bytes
+            if is_large_enough and meets_constraints(spec, node):
+                suitable.add(node.id)
+    if pending[0].node_id:  # Global tasks can use only their own nodes.
+        suitable &= {task.node_id for task in pending}
     return [task for task in ending if task.node_id in suitable]
 
 

@@ -102,7 +102,13 @@ def list_scheduled(tasks: Sequence[api.Task]) -> list[api.Task]:
 
 def _is_periodic(task: api.Task) -> bool:
     has_ports = task.endpoint is not None and task.endpoint.spec is not None and task.endpoint.spec.ports
-    return not has_ports and (api.restart_policy(task.spec).delay or 0) >= _SHORTEST_PERIOD
+    return not has_ports and _read_delay(task) >= _SHORTEST_PERIOD
+
+
+def _read_delay(task: api.Task) -> int:
+    delay = api.restart_policy(task.spec).delay
+    assert delay is not None, "restart_policy fills in the default"
+    return delay
 
 
 def _list_reruns(tasks: Sequence[api.Task]) -> list[api.Task]:
@@ -145,7 +151,7 @@ def _find_duration(task: api.Task) -> int:
         return api.stop_grace_period(task.spec)
     longest = start_timeout(task.service_annotations.labels)
     if state is api.TaskState.READY:
-        delay = api.restart_policy(task.spec).delay or 0
+        delay = _read_delay(task)
         return delay if delay <= longest else 0
     # A node reports nothing while it pulls an image, waits for a health check, or runs a job.
     is_working = state is api.TaskState.RUNNING and task.job_iteration is not None
