@@ -30,7 +30,7 @@ from swarmlab.scheduling.scheduler.object_views import to_service_view
 
 #: A node is short if it has at most this part of its share of the tasks.
 SHORT = 0.75
-#: A node is not short if its reserved share of a resource is so far above the cluster's.
+#: A node is not short if its reserved share of a resource is so far above the median.
 FULLER = 0.2
 #: Steps are tried in clusters with at most so many tasks, since each takes a plan.
 MOST_TASKS = 500
@@ -79,8 +79,9 @@ def find_shares(view: ClusterView, ready: Flags) -> Counts:
     targets = ReachableLoad(view, ready, groups).find_targets(guests, sizes, lambda _, at: (at, np.ones((2, len(at)))))
     shares: Counts = (targets.shares * sizes).min(axis=0).round().astype(np.int32)
     for total, free in (nodes.cpu_total, nodes.cpu_free), (nodes.memory_total, nodes.memory_free):
-        mean = (total - free)[ready].sum() / max(1, total[ready].sum())
-        np.minimum(shares, nodes.guests, out=shares, where=total - free > (mean + FULLER) * total)
+        reserved = (total - free) / np.maximum(total, 1)
+        usual = np.median(reserved[ready]) if ready.any() else 0.0
+        np.minimum(shares, nodes.guests, out=shares, where=reserved > usual + FULLER)
     return shares
 
 
