@@ -14,13 +14,17 @@ KEPT = ("SWARMLAB_DATA", "SWARMLAB_KUBERNETES_BIN", "SWARMLAB_TEST_", "SWARMLAB_
 KEPT += ("DOCKER_SITES", "DOCKER_SUITE")
 #: Without any address, a client would try the machine's default socket.
 NO_ENGINE = "unix:///nonexistent/docker.sock"
+ENGINE_TLS = ("DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")
 
 
 def isolate_environment() -> None:
     """Remove the hidden variables, and give this process an empty home."""
-    # The workers of a parallel run inherit these two.
+    # The workers of a parallel run inherit these.
     os.environ.setdefault("SWARMLAB_TEST_INSTALLER_HOME", str(Path.home()))
     os.environ.setdefault("SWARMLAB_TEST_ENGINE", os.environ.get("DOCKER_HOST") or NO_ENGINE)
+    for name in ENGINE_TLS:
+        if name in os.environ:
+            os.environ.setdefault(f"SWARMLAB_TEST_{name}", os.environ[name])
     for name in list(os.environ):
         if name.startswith(HIDDEN) and not name.startswith(KEPT):
             del os.environ[name]
@@ -38,6 +42,10 @@ def hide_pytest_options() -> None:
 def set_engine(*, is_visible: bool) -> None:
     """Show or hide the Docker Engine that DOCKER_HOST named when pytest started."""
     os.environ["DOCKER_HOST"] = os.environ["SWARMLAB_TEST_ENGINE"] if is_visible else NO_ENGINE
+    for name in ENGINE_TLS:
+        os.environ.pop(name, None)
+        if is_visible and f"SWARMLAB_TEST_{name}" in os.environ:
+            os.environ[name] = os.environ[f"SWARMLAB_TEST_{name}"]
 
 
 def installer_environment() -> dict[str, str]:

@@ -6,8 +6,6 @@ Each case without the marker `long` is in exactly one of `check`, `quick` and `s
 Each worker collects all cases of its part, so files without such a case are not imported.
 """
 
-import math
-import os
 import re
 from collections import defaultdict
 from collections.abc import Mapping
@@ -99,16 +97,6 @@ def _assign_files(count: int) -> dict[str, int]:
     return {file: shards[group] for file, group in groups.items()}
 
 
-def count_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
-    """Return the cores that this process may use. A container with a quota still sees all those of its machine."""
-    cores = len(os.sched_getaffinity(0))
-    files = [cgroup / name for name in ("cpu.max", "cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us")]
-    match " ".join(file.read_text() for file in files if file.exists()).split():
-        case [quota, period] if quota.isdigit():
-            return min(cores, math.ceil(int(quota) / int(period)))
-    return cores
-
-
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--part", default="", help="check, quick, coverage, slow, or a shard such as slow:2/5")
 
@@ -121,8 +109,10 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Return the workers of `-n auto`. Many of the slow cases wait, so two of them share a core."""
+    from swarmlab.framework.process.resources import count_processors  # After coverage has started.
+
     for_each_core = 2 if config.option.part.startswith("slow") else 1
-    return min(for_each_core * count_cores(), MOST_WORKERS)
+    return min(for_each_core * count_processors(), MOST_WORKERS)
 
 
 class _Selection:

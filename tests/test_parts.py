@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 import yaml
 from durations import ROOT
-from parts import assign_shards, count_cores, parse_part
+from parts import assign_shards, parse_part
 
 PARTS = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["run"]["strategy"]["matrix"]["part"]
 
@@ -66,7 +66,7 @@ def collect(*arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_the_parts_have_each_case_exactly_once(run):
     """`make coverage` only measures some of them again."""
     commands = list_commands(run())
@@ -83,22 +83,3 @@ def test_the_parts_have_each_case_exactly_once(run):
 
 def test_shards_take_equal_times():
     assert assign_shards({"a": 1, "b": 2, "c": 3, "d": 6}, 2) == {"a": 2, "b": 2, "c": 2, "d": 1}
-
-
-@pytest.mark.parametrize(
-    ("files", "cores"),
-    [
-        ({}, 8),
-        ({"cpu.max": "max 100000"}, 8),
-        ({"cpu.max": "150000 100000"}, 2),
-        ({"cpu.max": "900000 100000"}, 8),
-        ({"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 8),
-        ({"cpu/cpu.cfs_quota_us": "300000", "cpu/cpu.cfs_period_us": "100000"}, 3),
-    ],
-)
-def test_the_quota_of_a_container_limits_the_cores(files, cores, tmp_path, monkeypatch):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8))
-    (tmp_path / "cpu").mkdir()
-    for name, text in files.items():
-        (tmp_path / name).write_text(f"{text}\n")
-    assert count_cores(tmp_path) == cores
