@@ -23,8 +23,8 @@ from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 
 WHY_NO_GATE = (
-    "its pods are not all ready and movable, or a rollout may lose data or cause downtime, is paused, or is up to the "
-    "system or an operator"
+    "its pods are not all ready and movable, or a rollout may lose data (as in an emptyDir) or cause downtime, is "
+    "paused, or is up to the system or an operator"
 )
 _PERMISSION = (
     f"the label {MoveRules.ALLOW}={ONE_REPLICA} in its pod template allows that for one Deployment, and --set "
