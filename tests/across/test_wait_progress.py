@@ -126,7 +126,9 @@ def test_the_time_without_progress_begins_after_the_second_failure(cluster):
 def test_the_timeout_names_the_failure_of_a_task_that_was_replaced_since_the_poll(cluster):
     cluster.model("web", "v1", prepare="1s", run="1ms", exit_code=7)
     cluster.type("service create --name web --restart-delay 0s v1")
-    assert "the previous task failed" in cluster.run("service scale --wait --timeout 1s web=1").err
+    text = cluster.run("service scale --wait --timeout 1s web=1").err
+    assert "the previous task failed" in text
+    assert text.count("\n  web.1 (") == 1, "ended tasks are not late"
 
 
 @pytest.mark.parametrize(
@@ -257,7 +259,7 @@ def test_a_task_may_wait_for_the_slow_stop_of_another_service(cluster):
 
 def test_a_drain_ignores_a_service_that_was_stuck_before(cluster):
     cluster.type("service create --name huge --reserve-cpu 9 v1", "service create --name web --replicas 2 v1")
-    assert cluster.run("node drain --wait w1").code == 0
+    assert cluster.run("node update --wait --availability drain w1").code == 0
 
 
 def test_the_stopped_task_of_a_drained_node_is_no_failure(cluster, tmp_path):
