@@ -22,11 +22,11 @@ from swarmlab.plugin import (
 from ..rebalance.level_counts import count_levelling_moves, match_steps
 from ..rebalance.leveling import ServiceTasks
 from .model_gaps import CHANGING_SCORES
-from .objectives import BALANCE, COST, BatchObjective, ObjectiveSettings, read_scores
+from .move_prices import find_price_factors
+from .objectives import COST, BatchObjective, ObjectiveSettings, read_scores
 from .proofs import CHANGED, describe_gaps, to_proof
 from .search_goals import SearchGoals
 from .search_phases import PausedSearch, lower_cost
-from .usual_task import scale_to_usual_task
 
 
 def find_running_groups(view: ClusterView) -> list[Group]:
@@ -52,7 +52,7 @@ class MoveProblem:
         *,
         is_cautious: bool,
     ) -> None:
-        self._groups, self._view, self._objective, self._price = groups, view, objective.name, price
+        self._groups, self._view, self._objective = groups, view, objective.name
         home = self._home = self._count_tasks(view)
         problem = self._problem = RunningProblem.of_running(groups, view, home)
         problem.groups = [replace(group, preferences=view.spread_preferences(group)) for group in problem.groups]
@@ -71,8 +71,9 @@ class MoveProblem:
                 scores[at] = np.zeros(len(home))
                 self._gaps.append(CHANGING_SCORES)
         batch = BatchObjective(objective, problem.groups, empty, scores)
-        if objective.name == BALANCE and not objective.is_legacy:
-            batch.squares = scale_to_usual_task(batch.squares, groups, home, view, trigger)
+        if objective.is_fractional and objective.levels_first:
+            problem.price_factors = find_price_factors(batch.squares, groups, home, view, trigger)
+        self._prices = np.full(len(groups), price) * problem.price_factors
         self._goals = SearchGoals(problem, empty, batch)
         #: Equal for views on which a search can go on.
         self.key = (
@@ -129,7 +130,8 @@ class MoveProblem:
         names.append("cost and moves" if self._objective == COST else "unevenness and moves")
         proof = to_proof(names, before, after, [] if why else after, why)
         # The imbalance is the objective, unless an earlier goal was improved at its expense. It is never negative.
-        ends = before[-1], after[-1] - self._price * len(moves)
+        paid = float((np.maximum(counts - self._home, 0).sum(axis=0) * self._prices).sum())
+        ends = before[-1], after[-1] - paid
         ends = ends if ends[1] <= ends[0] else (proof.start, proof.value)
         ready = self._view.nodes.ready
         return Moves(
@@ -149,7 +151,8 @@ class MoveProblem:
             for source, target in match_steps(home, counts[:, at].astype(np.int64), domains):
                 task = self._tasks[at].movable(ids[source])[home[source] - now[source]]
                 reason = f"{names[source]} has {now[source]} of {group.service_name}, {names[target]} has {now[target]}"
-                gain = self._price - state.move(at, source, target)
+                price = self._prices.item(at)
+                gain = price - state.move(at, source, target)
                 if self._objective == COST:
                     reason = "it lowers the cost " + (f"by {gain:.3g}" if gain > 0 else "together with other moves")
-                yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, self._price / whole)
+                yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, price / whole)

@@ -70,6 +70,8 @@ class SearchProblem:
     home: Counts | None = None
     #: Cost of each task that ends up away from `home`.
     price: float = 0.0
+    #: The factor of `price` for each group. Since plugin API 1.4.
+    price_factors: Floats | float = field(default=1.0, kw_only=True)
     #: Whether a task may only go to a node with fewer tasks of its group.
     keeps_level: bool = False
     #: Scores of each group's task that stays on a node, and of one that arrives. No task goes to a lower one, unless

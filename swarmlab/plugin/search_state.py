@@ -202,6 +202,7 @@ class LocalSearchState:
         self.sizes, self.placed = np.zeros(len(start), np.int64), np.zeros(self.width, np.int64)
         self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
         self._home = None if problem.home is None else _with_column(problem.home)
+        self._price_factors = np.append(np.ones(len(problem.groups)) * problem.price_factors, 1.0)
         self._scores = [_with_column(each) for each in problem.scores or ()]
         self._linear, self._squares = _join_tiers(problem.linear), _join_tiers(problem.squares)
         tiers = {*problem.linear, *problem.squares, *(rule.tier or 0 for rule in problem.rules)}
@@ -306,7 +307,8 @@ class LocalSearchState:
             for row, factors in self._squares:
                 sums[row] += factors[group] * (2 * (there - here + 1))
             if self._home is not None:
-                sums[1] += self.problem.price * (1.0 * (there >= self._home.take(new)) - (here > self._home.take(old)))
+                moved = 1.0 * (there >= self._home.take(new)) - (here > self._home.take(old))
+                sums[1] += self.problem.price * self._price_factors.take(group) * moved
         return sums
 
     def price_set(self, cells: Ints) -> Floats:
@@ -336,7 +338,8 @@ class LocalSearchState:
                 sums[row] += factors[group] * squares
             if self._home is not None:
                 away = np.maximum(now - (home := self._home[:, group]), 0)
-                sums[1] += problem.price * (np.maximum(more - home, 0) - away - np.minimum(away[sources], gone).sum())
+                moved = np.maximum(more - home, 0) - away - np.minimum(away[sources], gone).sum()
+                sums[1] += problem.price * self._price_factors[group] * moved
         sums[0, ~allowed] = np.inf
         if problem.node_cost is not None and len(targets := np.isfinite(sums[0]).nonzero()[0]):
             places, changes = np.concatenate((sources, targets)), np.vstack((-taken, taken.sum(axis=0, dtype=np.int32)))
@@ -397,7 +400,8 @@ class LocalSearchState:
             )
             costs[_OBJECTIVE] += each.reshape(len(others), -1).sum(axis=1)
         if problem.home is not None:
-            costs[_OBJECTIVE] += problem.price * np.maximum(counts - problem.home, 0).sum(axis=(1, 2))
+            moved = np.maximum(counts - problem.home, 0).sum(axis=1)
+            costs[_OBJECTIVE] += problem.price * (moved * problem.price_factors).sum(axis=1)
         for tier, linear in problem.linear.items():
             costs[tier] += np.einsum("png,ng->p", counts, linear)
         for tier, factors in problem.squares.items():

@@ -155,3 +155,14 @@ def test_small_clusters_give_up_the_most_nodes_and_these_get_empty(seed: int, si
     harness.run(120)
     assert is_cut_short(plan) or not {each["spec"]["nodeName"] for each in harness.model.all("Pod")} & set(spare)
     assert not harness.model.harms
+
+
+@pytest.mark.parametrize("limit", ["", "MAX_TARGETS", "MAX_BACKTRACKS"])
+def test_a_packing_that_was_cut_short_says_so(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other nodes have enough in total for three pods, but each takes only one."""
+    if limit:
+        monkeypatch.setattr(f"swarmlab.scheduling.rebalancer.target_search.{limit}", 1)
+    harness = running({"n1": 3}, {"cpu": 2}, node("n1", 6), node("n2", 3), node("n3", 3))
+    cordon(harness, "n1")
+    for plan in harness.plan(spare=True), harness.plan(empty=("n1",)):
+        assert ("has reached its limit" in str(plan.notes)) == bool(limit)

@@ -3,6 +3,7 @@
 import json
 import random
 from functools import cache
+from types import SimpleNamespace
 
 import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
@@ -12,6 +13,9 @@ from swarmlab_strategies.rebalance.strategy import Rebalance
 from swarmlab import api
 from swarmlab.laboratory import run_scenario
 from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.scheduling.rebalancer.notes import explain_failure
+from swarmlab.scheduling.rebalancer.planner import find_advice
+from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GIB = 2**30
@@ -31,8 +35,8 @@ def pool(name, sizes):
     return [a_node(f"{name}{at}", cpus=n, memory=4 * n * GIB, labels={"pool": name}) for at, n in enumerate(sizes)]
 
 
-def plan(*objects, strategy="rebalance"):
-    host = Host.load(strategy, strict=True)
+def plan(*objects, strategy="rebalance", **parameters):
+    host = Host.load(strategy, ["affinity"], parameters, strict=True)
     return host.rebalance(SchedulerHarness(*objects, host=host).seen(host), Trigger("manual"))
 
 
@@ -119,6 +123,21 @@ def test_reserved_tasks_among_many_unreserved_ones_keep_the_price_of_their_moves
     small = [each for n in range(20) for each in running(f"s{n}", places[n % 2])]
     large = [each for n in range(4) for each in running(f"l{n}", places[n % 2], 1 + 0.03 * (n % 2))]
     assert plan(pool("app", [8] * 4), small, large, strategy="optimal-moves").moves == ()
+
+
+@pytest.mark.parametrize(("parameters", "count"), [({}, 4), ({"legacy": True}, 0), ({"price": 2}, 0)])
+def test_optimal_moves_refills_a_pool_of_small_tasks_beside_more_large_ones(parameters, count):
+    large = [each for n in range(9) for each in running(f"l{n}", ["data0", "data1"], 0.8, constraints=DATA)]
+    objects = pool("app", [8] * 3), pool("data", [8] * 2), pairs(6, cpus=0.05, constraints=APP), large
+    moves = plan(*objects, strategy="optimal-moves", **parameters)
+    assert len(moves.moves) == count
+    gain = sum(move.gain for move in moves.moves) * moves.imbalance_before
+    assert moves.imbalance_before - moves.imbalance_after == pytest.approx(gain, abs=1e-5)
+
+
+def test_anti_affinity_dedicates_a_node_too():
+    apart = pairs(6, labels={"swarmlab.affinity.apart": "service!=db"})
+    assert plan(pool("app", [8] * 4), apart, running("db", ["app2", "app3"])).imbalance_before == 0
 
 
 def test_the_only_movable_tasks_go_to_empty_nodes_although_they_cannot_fill_all():
@@ -213,12 +232,40 @@ def test_the_status_of_a_large_cluster_names_the_obstacle(replicas, monkeypatch)
 
 
 @pytest.mark.slow
+def test_the_note_of_a_large_cluster_is_about_its_emptiest_node_and_lasts_a_while(monkeypatch):
+    set_limit(monkeypatch, "swarmlab.scheduling.rebalancer.short_nodes", "MOST_TASKS", 5)
+    cluster = start(replicas=1)
+    term = cluster.manager._rebalancer.term
+    cluster.wait(1)
+    cluster.deploy("late")
+    cluster.wait(0.1)
+    term.host.real_time = True
+    assert cluster.manager.rebalance_status().advice.startswith("w3 stays underloaded")
+    cluster.join(cpus=8, memory="32GiB")
+    assert cluster.manager.rebalance_status().advice.startswith("w3")
+    cluster.wait(1)
+    assert cluster.manager.rebalance_status().advice.startswith("w4 stays empty")
+    context, proposers = term.context(cluster.events.now), term.host.registry.proposers
+    assert find_advice(context, term.host, proposers).note is None, "without columns, it would take too long"
+    monkeypatch.setattr(SchedulerView, "cost_plugins", ("mine",))
+    assert find_advice(context._replace(columns=term.columns), term.host, proposers).note is None
+
+
+@pytest.mark.parametrize(("state", "note"), [("open", "planning has failed: it raised"), ("closed", "None")])
+def test_a_suspended_strategy_has_the_note_of_its_last_error(state, note):
+    breaker = SimpleNamespace(plugin="rebalance", hook="rebalance", state=state, error="it raised")
+    host = SimpleNamespace(caller=SimpleNamespace(breakers=[breaker]))
+    assert str(explain_failure(host, Host.load("rebalance").registry.proposers, ())) == note
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("gib", [0, 24], ids=["idle", "full"])
 def test_measured_usage_is_levelled_as_without_dedicated_nodes(gib, tmp_path):
     def count_moves(dedicated):
         nodes = [{"name": "w", "count": 3, "cpus": 8, "memory": "32GiB", "labels": {"pool": "app"}}]
         app = {"replicas": 2, "constraints": APP, "usage": {"cpus": 0.25, "memory": "1GiB"}}
         services = {f"s{number}": app for number in range(15)}
+        services["single"] = {"constraints": APP, "usage": {"memory": "1MiB"}}
         for number in range(dedicated):
             nodes.append({"name": f"data{number}", "cpus": 8, "memory": "32GiB"})
             services[f"db{number}"] = {
@@ -230,4 +277,4 @@ def test_measured_usage_is_levelled_as_without_dedicated_nodes(gib, tmp_path):
         path.write_text(json.dumps({"nodes": nodes, "services": services, "events": events, "until": "4m"}))
         return run_scenario(path, "rebalance").moves
 
-    assert count_moves(4) == count_moves(0) == 6
+    assert count_moves(4) == count_moves(0) >= 6

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Move, Moves, Placement, Trigger
@@ -178,3 +178,12 @@ def test_why_there_is_no_room(nodes, generic, reason):
     view = a_cluster(nodes, running, job=(1, generic))
     [kept] = make_room(view, job=1).kept
     assert (kept.service, kept.reason) == ("job", reason)
+
+
+@pytest.mark.parametrize("limit", ["", "TRIES", "SETS"])
+def test_a_search_that_was_cut_short_says_so(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    if limit:
+        set_limit(monkeypatch, "swarmlab_strategies.optimal.room_search", limit, 0)
+    view = a_cluster(["gpu=3"] * 3, [RunningService([1, 1, 1], "gpu=2")], large=(1, "gpu=3"))
+    found = make_room(view, large=1)
+    assert (found.moves, found.proof is not None) == ((), bool(limit))
