@@ -79,7 +79,7 @@ class BalancePlan:
         self._plans: dict[ServiceId, ServicePlan] = {}
         slack = rules.slack if rules.overall else math.inf
         self._loads = PlanLoads(restored, self._group_of, self._plans.keys(), slack, by_usage=by_usage)
-        self._room, self._measured, self._open = self._loads.room, self._loads.measured, self._loads.open
+        self._room, self._measured, self._open = self._loads.room, self._loads.measured, self._loads.usable
         self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
         #: The cluster after the moves so far.
         self._result = restored.state

@@ -44,13 +44,15 @@ class PlanLoads:
         self._planned, self._slack = planned, slack
         self.memory = MemoryLoad(self._view, measures=not by_usage)
         self.room = MeasuredRoom(restored.state, has_cpu=by_usage) if by_usage or self.memory.is_measured else None
-        self._by_mean = MeasuredLoad(self.room, self.open, slack, self.memory.size) if self.room and by_usage else None
+        self._by_mean = (
+            MeasuredLoad(self.room, self.usable, slack, self.memory.size) if self.room and by_usage else None
+        )
         #: Caches, by the services that stay.
         self._reserved: dict[tuple[ClusterView, float, frozenset[ServiceId] | None], ReservedLoad] = {}
         self._reserved_targets: dict[frozenset[ServiceId], NodeTargets] = {}
 
     @cached_property
-    def open(self) -> Flags:
+    def usable(self) -> Flags:
         """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
         view = self._view
         usable = view.nodes.ready & ~view.nodes.on_hold
@@ -68,7 +70,7 @@ class PlanLoads:
         state = self._restored.state
         if (self._by_mean or self._read_reserved(state, self._slack, None)).highest_excess <= NOTHING:
             return None
-        return LoadTargets(state, self.open, self._restored.trigger)
+        return LoadTargets(state, self.usable, self._restored.trigger)
 
     @cached_property
     def measured(self) -> MeasuredLoad | None:
@@ -98,7 +100,7 @@ class PlanLoads:
                 change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
                 taken += change * self.memory.of_task(self._group_of(service))
         targets = None if staying is None else self._find_reserved_targets(staying)
-        load = ReservedLoad(branch.nodes, self.open, slack, self.memory, taken, targets)
+        load = ReservedLoad(branch.nodes, self.usable, slack, self.memory, taken, targets)
         self._reserved[branch, slack, staying] = load
         return load
 
