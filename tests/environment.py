@@ -22,6 +22,8 @@ def isolate_environment() -> None:
     # The workers of a parallel run inherit these.
     os.environ.setdefault("SWARMLAB_TEST_INSTALLER_HOME", str(Path.home()))
     os.environ.setdefault("SWARMLAB_TEST_ENGINE", os.environ.get("DOCKER_HOST") or NO_ENGINE)
+    if os.environ.get("DOCKER_TLS_VERIFY"):
+        os.environ.setdefault("DOCKER_CERT_PATH", os.environ.get("DOCKER_CONFIG") or str(Path.home() / ".docker"))
     for name in ENGINE_TLS:
         if name in os.environ:
             os.environ.setdefault(f"SWARMLAB_TEST_{name}", os.environ[name])

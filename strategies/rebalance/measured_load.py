@@ -47,6 +47,8 @@ HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
 CAUTION, MOST_CAUTION = 0.25, 0.03
 #: Below this mean share, the cluster is too quiet for a resource to tell how much work a node has.
 QUIET = 0.1
+#: A refilled node with less than the first part of its fair usage should get the second.
+STARVED, FED = 0.6, 0.7
 RESOURCES = ("CPU", "memory")
 
 
@@ -165,6 +167,19 @@ class MeasuredLoad(NodeLoadModel):
     def shares(self, amounts: Floats) -> Floats:
         """Return the share of its CPU and of its memory that each node uses with these amounts."""
         return amounts[:2] / self._total
+
+    def find_starved(self, amounts: Floats) -> Flags:
+        """Return the cold nodes that would still lack usage with these amounts, however many tasks they had."""
+        is_busy = (self._fair[:2] > QUIET * self._total).any(axis=0)
+        lacks = self.measure_lack(np.arange(len(self.usable)), amounts) > FED - STARVED
+        found: Flags = is_busy & lacks & (self.heights(self.amounts) < -self._slack)
+        return found
+
+    def measure_lack(self, nodes: Ints, amounts: Floats) -> Floats:
+        """Return how far the usage of these nodes is below `FED` with these amounts."""
+        fill = (amounts - self._idle.take(nodes, axis=1)) / self._fair.take(nodes, axis=1)
+        lack: Floats = np.maximum(FED - fill[:2].max(axis=0), 0.0)
+        return lack
 
     def may_gain(self, price: float) -> bool:
         """Return whether a move could pay its price. It gains at most the whole cost of its two nodes."""

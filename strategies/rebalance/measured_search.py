@@ -1,7 +1,7 @@
 """The search for balance with measured usage. Replicas differ there, so each service is split into groups by usage."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -13,6 +13,7 @@ from swarmlab.plugin import (
     DomainRule,
     Flags,
     Floats,
+    Ints,
     LocalSearchState,
     Move,
     SearchProblem,
@@ -93,7 +94,11 @@ class MeasuredSearch(BalanceSearch):
             problem.add_resources(sizes, np.maximum(load.room.total - load.room.used, 0) + sizes @ home.T)
         heights = self._add_load(load, needs, home, price)
         self._others = load.amounts - needs @ home.T
+        has_levelled = (counts != home).any()
         counts = self._descend(counts, heights)
+        if has_levelled and load.find_starved(self._others + needs @ counts.T).any():
+            self._add_lack(load.find_starved(load.amounts))
+            counts = self._descend(counts, heights)
         if (overloaded := self._find_overloaded(needs @ counts.T)).any():
             self._is_giving, self._ends_overload = overloaded, True
             problem.rules = [rule for rule in problem.rules if rule.form != "square" or rule.tier is not None]
@@ -106,6 +111,17 @@ class MeasuredSearch(BalanceSearch):
             steps = plan.match_steps(home[:, at].astype(np.int64), counts[:, at].astype(np.int64))
             plan.chosen += ((tasks[source].pop(0), source, target) for source, target in steps)
         return float(load.measure(np.arange(len(counts)), self._others + needs @ counts.T).max())
+
+    def _add_lack(self, is_refilled: Flags) -> None:
+        """Let a lack of usage on these nodes cost. Levelling counts tasks, and may have brought only small ones."""
+        cost = self._problem.node_cost
+        assert cost is not None
+
+        def node_cost(nodes: Ints, own: Floats, count_tasks: Callable[[slice], Counts]) -> Floats:
+            lack = self._load.measure_lack(nodes, self._others.take(nodes, axis=1) + own)
+            return cost(nodes, own, count_tasks) + is_refilled[nodes] * lack**2
+
+        self._problem.node_cost = node_cost
 
     def _read_groups(self) -> tuple[Counts, Counts, Floats, Floats]:
         """Return the groups' tasks at the start and after the plans, their largest usage, and their loads."""

@@ -251,6 +251,31 @@ def test_the_note_of_a_large_cluster_is_about_its_emptiest_node_and_lasts_a_whil
     assert find_advice(context._replace(columns=term.columns), term.host, proposers).note is None
 
 
+@pytest.mark.slow
+def test_the_note_of_a_small_cluster_follows_at_once_and_ends_while_tasks_move(monkeypatch):
+    cluster = start(replicas=1)
+    term = cluster.manager._rebalancer.term
+    term.host.real_time = True
+    assert cluster.manager.rebalance_status().advice.startswith("w3 stays")
+    cluster.join(cpus=8, memory="32GiB")
+    assert cluster.manager.rebalance_status().advice.startswith("w3, w4 stay")
+    monkeypatch.setattr(type(term.executor), "is_busy", True)
+    assert cluster.manager.rebalance_status().advice == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cpus", "moves"), [(1, 3), (0.02, 0)], ids=["busy", "quiet"])
+def test_a_node_that_levelling_has_filled_with_idle_tasks_gets_busy_ones_too(cpus, moves, tmp_path):
+    services = {f"s{number}": {"replicas": 2, "usage": {"cpus": cpus, "memory": "1MiB"}} for number in range(6)}
+    services["idle"] = {"replicas": 60, "usage": {"cpus": 0.001, "memory": "1MiB"}}
+    node = {"cpus": 16, "memory": "32GiB"}
+    scenario = {"nodes": [{"name": "w", "count": 2, **node}], "services": services, "until": "6m"}
+    path = tmp_path / "scenario.yml"
+    path.write_text(json.dumps(scenario | {"events": [{"at": "2m", "join": {"name": "new", **node}}]}))
+    tasks = run_scenario(path, "rebalance").tasks
+    assert sum(nodes.get("new", 0) for nodes in tasks.values()) == 20 + moves
+
+
 @pytest.mark.parametrize(("state", "note"), [("open", "planning has failed: it raised"), ("closed", "None")])
 def test_a_suspended_strategy_has_the_note_of_its_last_error(state, note):
     breaker = SimpleNamespace(plugin="rebalance", hook="rebalance", state=state, error="it raised")
