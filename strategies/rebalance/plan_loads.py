@@ -100,9 +100,23 @@ class PlanLoads:
                 change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
                 taken += change * self.memory.of_task(self._group_of(service))
         targets = None if staying is None else self._find_reserved_targets(staying)
-        load = ReservedLoad(branch.nodes, self.usable, slack, self.memory, taken, targets)
+        part = self._find_part_of_guests(targets) if targets and np.ptp(targets.shares[0]) else 1.0
+        load = ReservedLoad(branch.nodes, self.usable, slack * part, self.memory, taken, targets)
         self._reserved[branch, slack, staying] = load
         return load
+
+    def _find_part_of_guests(self, targets: NodeTargets) -> float:
+        """Return the part of the levels that global services leave, at least a half. The slack applies to that.
+
+        They can make up most of a level that is below the mean, and a node with little else would be within the slack.
+        """
+        bound = 0.0
+        for service in self._view.services.values():
+            if service.is_node_bound:
+                tasks = int(self._view.nodes.tasks_of(service.id)[self.usable].sum())
+                bound += tasks * self.memory.of_task(self._group_of(service.id))
+        whole = float((targets.levels[0] * self.memory.size)[self.usable].sum())
+        return max(0.5, 1 - bound / max(whole, 1.0))
 
     def _find_reserved_targets(self, staying: frozenset[ServiceId]) -> NodeTargets:
         if staying not in self._reserved_targets:

@@ -135,6 +135,15 @@ def test_optimal_moves_refills_a_pool_of_small_tasks_beside_more_large_ones(para
     assert moves.imbalance_before - moves.imbalance_after == pytest.approx(gain, abs=1e-5)
 
 
+@pytest.mark.parametrize(("agents", "count"), [(0, 6), (6, 5), (18, 4)])
+def test_global_services_do_not_pass_for_the_load_of_an_empty_node(agents, count):
+    nodes = [*pool("app", [8] * 3), *pool("data", [8])]
+    objects = [*nodes, *pairs(10, constraints=APP), *running("db", ["data0"], 0.01, constraints=DATA)]
+    for number in range(agents):
+        objects += running(f"agent{number}", [node.id for node in nodes], mode="global")
+    assert len(plan(objects).moves) == count
+
+
 def test_anti_affinity_dedicates_a_node_too():
     apart = pairs(6, labels={"swarmlab.affinity.apart": "service!=db"})
     assert plan(pool("app", [8] * 4), apart, running("db", ["app2", "app3"])).imbalance_before == 0
