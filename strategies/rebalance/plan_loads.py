@@ -17,6 +17,8 @@ from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan
 from .node_load import NOTHING, NodeLoadModel, ReservedLoad
 
+#: Global services narrow the slack if they take more than this part of the levels. Less would only cause more moves.
+MUCH_BOUND = 0.25
 _NONE_STAYS = frozenset[ServiceId]()
 
 
@@ -116,7 +118,7 @@ class PlanLoads:
                 tasks = int(self._view.nodes.tasks_of(service.id)[self.usable].sum())
                 bound += tasks * self.memory.of_task(self._group_of(service.id))
         whole = float((targets.levels[0] * self.memory.size)[self.usable].sum())
-        return max(0.5, 1 - bound / max(whole, 1.0))
+        return max(0.5, 1 - bound / max(whole, 1.0)) if bound > MUCH_BOUND * whole else 1.0
 
     def _find_reserved_targets(self, staying: frozenset[ServiceId]) -> NodeTargets:
         if staying not in self._reserved_targets:
