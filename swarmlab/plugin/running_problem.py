@@ -126,6 +126,7 @@ class RunningProblem(SearchProblem):
             need=self.need[:, owners],
             limit=self.limit[:, owners],
             frozen=self.frozen[owners],
+            price_factors=(np.ones(len(self.groups)) * self.price_factors)[owners],
             rules=[
                 rule._replace(bound=to_parts(rule.bound), counted=to_parts(rule.counted))
                 for rule in (*self.rules, *shared)

@@ -30,7 +30,7 @@ from swarmlab.scheduling.scheduler.object_views import to_service_view
 
 #: A node is short if it has at most this part of its share of the tasks.
 SHORT = 0.75
-#: A node is not short if its reserved share of a resource is so far above the median.
+#: A node is not short if its reserved share of a resource is so far above the median or the mean.
 FULLER = 0.2
 #: Steps are tried in clusters with at most so many tasks, since each takes a plan.
 MOST_TASKS = 500
@@ -80,7 +80,7 @@ def find_shares(view: ClusterView, ready: Flags) -> Counts:
     shares: Counts = (targets.shares * sizes).min(axis=0).round().astype(np.int32)
     for total, free in (nodes.cpu_total, nodes.cpu_free), (nodes.memory_total, nodes.memory_free):
         reserved = (total - free) / np.maximum(total, 1)
-        usual = np.median(reserved[ready]) if ready.any() else 0.0
+        usual = min(np.median(reserved[ready]), reserved[ready].mean()) if ready.any() else 0.0
         np.minimum(shares, nodes.guests, out=shares, where=reserved > usual + FULLER)
     return shares
 

@@ -5,6 +5,7 @@ import random
 from functools import cache
 from types import SimpleNamespace
 
+import numpy as np
 import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 from size_limits import set_limit
@@ -12,9 +13,10 @@ from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab import api
 from swarmlab.laboratory import run_scenario
-from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.plugin import Host, RunningProblem, TaskState, Trigger
 from swarmlab.scheduling.rebalancer.notes import explain_failure
 from swarmlab.scheduling.rebalancer.planner import find_advice
+from swarmlab.scheduling.rebalancer.short_nodes import find_shares
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
@@ -142,6 +144,21 @@ def test_global_services_do_not_pass_for_the_load_of_an_empty_node(agents, count
     for number in range(agents):
         objects += running(f"agent{number}", [node.id for node in nodes], mode="global")
     assert len(plan(objects).moves) == count
+
+
+@pytest.mark.parametrize("cpus", [[6] * 5, [8, 8, 2]], ids=["most nodes", "below the mean"])
+def test_a_node_that_a_database_fills_has_its_share_of_the_tasks(cpus):
+    databases = [each for n, size in enumerate(cpus) for each in running(f"db{n}", [f"data{n}"], size)]
+    view = SchedulerHarness(pool("app", [8] * 4), pool("data", [8] * len(cpus)), pairs(12), databases).seen()
+    assert find_shares(view, view.nodes.ready)[4:].tolist() == [1] * len(cpus)
+
+
+def test_the_parts_of_a_group_keep_its_price():
+    view = SchedulerHarness(pool("app", [8, 8]), pairs(2)).seen()
+    problem = RunningProblem.of_running([view.group_of(each, 2) for each in view.services], view, np.ones((2, 2), int))
+    problem.price_factors = np.array([0.5, 1])
+    parts = problem.split(np.array([0, 0, 1]), np.array([[1, 0, 1], [0, 1, 1]]))
+    assert parts.price_factors.tolist() == [0.5, 0.5, 1]
 
 
 def test_anti_affinity_dedicates_a_node_too():
