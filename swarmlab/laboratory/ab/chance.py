@@ -26,7 +26,7 @@ def find_chance(run: Run, own: Mapping[str, str] | None = None) -> str:
     """
     if run.strategy == "random":
         return "the strategy random"
-    specs = (*run.strategies, *queue_specs(run.queue), *run.plugins)
+    specs = (*run.strategies, *run.named_strategies, *queue_specs(run.queue), *run.plugins)
     for spec in specs:
         if own and spec in own:
             return f"{own[spec]} in {spec}"

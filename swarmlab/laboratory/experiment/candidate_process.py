@@ -20,10 +20,18 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
 from swarmlab.framework.process.system_calls import memfd_create
-from swarmlab.laboratory.experiment.runs import CandidateLimits
+from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
+from swarmlab.plugin.hosting.loading import (
+    SHIPPED,
+    has_other_packages,
+    is_file,
+    load_installed,
+    may_be_replaced,
+    raw_offers,
+    split_spec,
+)
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
@@ -158,10 +166,24 @@ def _find_libraries(specs: Sequence[str], checkout: Checkout | None) -> _SharedL
 
 
 def are_built_in(specs: Sequence[str]) -> bool:
-    """Return whether all these strategies and plugins ship with swarmlab."""
+    """Return whether all these strategies and plugins ship with swarmlab, and no package can replace one."""
     shipped = load_installed(shipped=True)
     names = {*shipped.strategies, *shipped.plugins}
     return all(spec in names and not may_be_replaced(spec, shipped) for spec in specs)
+
+
+def are_shipped(specs: Sequence[str]) -> bool:
+    """Return `are_built_in`, but start a process to find out whether an installed package really replaces one."""
+    if not _list_shipped(load_installed(shipped=True)).issuperset(specs):
+        return False
+    with open_catalog(specs, OWN_FILES) as catalog:
+        return _list_shipped(catalog).issuperset(specs)
+
+
+def _list_shipped(catalog: Catalog) -> set[str]:
+    offers = (*raw_offers(catalog.strategies).items(), *raw_offers(catalog.plugins).items())
+    others = {name for name, (_, origin) in offers if origin not in SHIPPED}
+    return {name for name, _ in offers} - others
 
 
 @contextmanager

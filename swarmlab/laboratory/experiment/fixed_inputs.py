@@ -12,12 +12,11 @@ from msgspec.structs import asdict
 
 from swarmlab import api
 from swarmlab.formats.notation.file_reads import watch_reads
+from swarmlab.laboratory.experiment.named_strategies import list_scenario_strategies, list_trace_strategies
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import SWARM, is_scenario, open_cluster, open_trace, path_of, split_workload
 from swarmlab.laboratory.traces.trace import Trace
-from swarmlab.plugin.hosting.frozen_code import read_code
-from swarmlab.plugin.hosting.loading import is_file
 
 #: The options of built-in plugins and queues that name an input file.
 _FILE_OPTIONS = ("slurm.associations", "slurm.qos", "slurm.sshare", "usage_file.path")
@@ -44,9 +43,11 @@ class FixedInputs(NamedTuple):
     #: {absolute path: SHA-256}
     files: Mapping[str, str]
     #: Hashes of the tasks and machines, which variables can change too, and of the notes about them. Empty for a
-    #: running cluster, for a scenario that loads the user's code, and for invalid inputs.
+    #: running cluster and for invalid inputs.
     content: str = ""
     remarks: str = ""
+    #: As in `Run`.
+    named_strategies: tuple[str, ...] = ()
 
 
 class _FileHashes(dict[str, str]):
@@ -73,6 +74,7 @@ def read_inputs(sources: InputSources) -> FixedInputs:
     if any(piece.partition(":")[0] == SWARM for piece in pieces):
         return FixedInputs(sources, dict(files))
     content, remarks = list[object](), list[object]()
+    named: tuple[str, ...] = ()
     try:
         with watch_reads(files.add):
             if sources.cluster:
@@ -81,15 +83,15 @@ def read_inputs(sources: InputSources) -> FixedInputs:
                 remarks.append(cluster.notes)
             if is_scenario(sources.workload):
                 files.add(sources.workload)
-                if code := _read_scenario_code(sources.workload):
-                    return FixedInputs(sources, {**files, **_FileHashes(code)})
+                named = list_scenario_strategies(sources.workload)
             elif not all(map(_is_generator, _list_sources(sources.workload))):
                 trace = open_trace(sources.workload)
                 content += _list_content(trace)
                 remarks.append(trace.about)
+                named = list_trace_strategies(trace)
     except api.SwarmlabError:
         return FixedInputs(sources, dict(files))  # Its first run reports that, with the exit code of a failed run.
-    return FixedInputs(sources, dict(files), _to_digest(content), _to_digest(remarks))
+    return FixedInputs(sources, dict(files), _to_digest(content), _to_digest(remarks), named)
 
 
 @contextmanager
@@ -117,14 +119,6 @@ def _compare(wanted: FixedInputs, read: Mapping[str, str]) -> None:
             f"{os.path.relpath(changed[0])} has changed during the experiment, wanted: the same input for all runs; "
             "start it again"
         )
-
-
-def _read_scenario_code(workload: str) -> dict[str, bytes]:
-    """Return `read_code` for the strategy files that the events of a scenario name."""
-    from swarmlab.sim import load_scenario  # Most runs can save this import.
-
-    specs = [event.rebalance_plan for event in load_scenario(Path(workload)).events if event.rebalance_plan]
-    return read_code(list(filter(is_file, specs)))
 
 
 def _list_content(trace: Trace) -> Iterator[object]:

@@ -26,7 +26,7 @@ from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 
 def list_specs(run: Run) -> list[str]:
     """Return the names and files of the strategies, the plugins and the queue that decide in a run."""
-    return [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
+    return [*run.strategies, *run.named_strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
 
 
 def read_host_code(run: Run, host: Host) -> dict[str, bytes]:

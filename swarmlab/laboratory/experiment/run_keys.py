@@ -11,7 +11,7 @@ from pathlib import Path
 
 import swarmlab
 from swarmlab.laboratory.experiment.backends import RunJob
-from swarmlab.laboratory.experiment.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.candidate_process import are_shipped
 from swarmlab.laboratory.experiment.results import list_versions
 from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.plugin.hosting.loading import SHIPPED
@@ -35,11 +35,17 @@ def to_key(job: RunJob, executor: str) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()
 
 
-def is_self_contained(job: RunJob) -> bool:
-    """Return whether a job runs only built-in code, which reads nothing that its key lacks, and writes nothing."""
-    run = job.run
-    specs = [*list_specs(run), *run.measures, *run.baseline_measures]
-    return not job.python and _WITH_EFFECTS.isdisjoint(specs) and are_built_in(specs)
+class CacheRule:
+    """Decides which jobs of one experiment may use the cache."""
+
+    def __init__(self) -> None:
+        self._are_shipped = cache(are_shipped)
+
+    def is_self_contained(self, job: RunJob) -> bool:
+        """Return whether a job runs only built-in code, which reads nothing that its key lacks, and writes nothing."""
+        run = job.run
+        specs = (*list_specs(run), *run.measures, *run.baseline_measures)
+        return not job.python and _WITH_EFFECTS.isdisjoint(specs) and self._are_shipped(specs)
 
 
 def is_installation_unchanged() -> bool:

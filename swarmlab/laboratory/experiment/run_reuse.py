@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.run_keys import is_installation_unchanged, is_self_contained, to_key
+from swarmlab.laboratory.experiment.run_keys import CacheRule, is_installation_unchanged, to_key
 from swarmlab.laboratory.experiment.run_store import RunStore, open_cache
 from swarmlab.laboratory.experiment.runs import FailedRun
 
@@ -35,7 +35,7 @@ class ReusingBackend(Backend[R]):
         kind: The type of its results.
         settings: Where they are stored.
         executor: As for `to_key`.
-        is_cacheable: Returns whether the key of a job covers all that it reads.
+        is_cacheable: Returns whether the key of a job covers all that it reads; by default as in `CacheRule`.
     """
 
     def __init__(
@@ -44,9 +44,10 @@ class ReusingBackend(Backend[R]):
         kind: type[R],
         settings: ReuseSettings,
         executor: str = "local",
-        is_cacheable: Callable[[RunJob], bool] = is_self_contained,
+        is_cacheable: Callable[[RunJob], bool] | None = None,
     ) -> None:
-        self._kind, self._settings, self._executor, self._is_cacheable = kind, settings, executor, is_cacheable
+        self._kind, self._settings, self._executor = kind, settings, executor
+        self._is_cacheable = is_cacheable or CacheRule().is_self_contained
         self._cache = open_cache(settings.say) if settings.uses_cache else None
         self._own = RunStore(settings.directory / OWN_STORE, settings.say) if settings.directory else None
         self._backend = create_backend()

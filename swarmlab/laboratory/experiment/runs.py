@@ -112,6 +112,8 @@ class Run(api.Value, frozen=True, kw_only=True):
     #: Whether the platform also decides who places tasks. `resolve` then sets `placer`, which 0.8.0 did not store.
     follows_placer: bool = False
     placer: Placer = ""
+    #: The installed strategies and the files that the workload selects itself. They follow from it, in each arm.
+    named_strategies: tuple[str, ...] = ()
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0

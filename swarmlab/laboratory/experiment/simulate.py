@@ -6,10 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from swarmlab.laboratory.experiment.candidate_process import are_built_in
 from swarmlab.laboratory.experiment.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.named_strategies import list_scenario_strategies, list_trace_strategies
 from swarmlab.laboratory.experiment.players.player import RunObserver
 from swarmlab.laboratory.experiment.resolve import resolve_run
-from swarmlab.laboratory.experiment.run_host import open_host
+from swarmlab.laboratory.experiment.run_host import list_specs, open_host
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.experiment.scenario_run import simulate_scenario
@@ -61,8 +63,8 @@ def simulate(
         PluginError: The strategy is unknown or has returned an invalid result.
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
-    with open_run(run, strategy, queue, own) as (resolved, host):
-        return simulate_with_host(resolved, host, log=log, progress=progress, watch=watch, trace=trace, on_end=on_end)
+    with open_run(run, strategy, queue, own, trace) as (resolved, host, loaded):
+        return simulate_with_host(resolved, host, log=log, progress=progress, watch=watch, trace=loaded, on_end=on_end)
 
 
 def simulate_with_host(
@@ -81,8 +83,7 @@ def simulate_with_host(
         on_end()
         return result
     if trace is None:
-        text = as_pool(run.workload) if run.queue and not run.cluster else run.workload
-        trace = open_trace(text, run.seed, cluster=run.cluster)
+        trace = _open_workload(run)
     trace, notes = with_cluster(trace, run.cluster, run.seed)
     notes = [*report_notes(trace.about), *notes]
     return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes, on_end=on_end)
@@ -90,16 +91,37 @@ def simulate_with_host(
 
 @contextmanager
 def open_run(
-    run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
-) -> Iterator[tuple[Run, Host]]:
-    """Yield the run with its resolved conditions, and its host. The arguments are as for `simulate`."""
+    run: Run,
+    strategy: type[Strategy] | None = None,
+    queue: object = None,
+    own: Catalog | None = None,
+    trace: Trace | None = None,
+    *,
+    of_scenario: bool = False,
+) -> Iterator[tuple[Run, Host, Trace | None]]:
+    """Yield the run with its resolved conditions, its host, and its workload unless that is a scenario.
+
+    `of_scenario`: it is one, whatever its file looks like. The other arguments are as for `simulate`.
+    """
     with open_host(run, strategy, queue, own) as host:
         resolved = resolve_run(run, host)
-        if resolved.parameters == run.parameters:
-            yield resolved, host
+        if of_scenario or is_scenario(run.workload):
+            named = list_scenario_strategies(run.workload)
+        else:
+            trace = _open_workload(run) if trace is None else trace
+            named = list_trace_strategies(trace)
+        resolved = replace(resolved, named_strategies=named)
+        lacks_strategies = named and are_built_in(list_specs(run))
+        if resolved.parameters == run.parameters and not lacks_strategies:
+            yield resolved, host, trace
             return
     with open_host(resolved, strategy, queue, own) as host:
-        yield resolved, host
+        yield resolved, host, trace
+
+
+def _open_workload(run: Run) -> Trace:
+    text = as_pool(run.workload) if run.queue and not run.cluster else run.workload
+    return open_trace(text, run.seed, cluster=run.cluster)
 
 
 def simulate_trace(

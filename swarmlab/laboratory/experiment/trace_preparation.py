@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.framework.component import derived_rng
+from swarmlab.laboratory.experiment.named_strategies import describe_ignored_labels
 from swarmlab.laboratory.experiment.platforms.profiles import PlatformProfile, choose_profile, places_as
 from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
@@ -65,6 +66,9 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
         notes = [note for note in notes if note.code != NoteCode.WITHOUT_SITE_QUEUE]
     keeps_tasks, given_start, report = keeps_nodes(run, trace), trace.start, SkippedRows()
     trace = fit_to_machines(trace, report, keeps_tasks=keeps_tasks)
+    if run.placer != "platform":  # Its scheduler reads no such label.
+        for sentence in describe_ignored_labels(trace, host):
+            report.doubt(sentence)
     if trace.start and not keeps_tasks:
         of_start = describe_empty_start(run, trace)
         trace = redeploy(trace)

@@ -25,6 +25,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.edges.directories import find_cache
 from swarmlab.framework.process.function_process import FunctionProcess
+from swarmlab.laboratory.experiment.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.laboratory.experiment.run_notes import with_coded_notes
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.loading import GROUP, is_file, split_member
@@ -238,6 +240,7 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
     for what, is_ignored in (
         (f"--rebalance {run.rebalance}", result.run.rebalance != run.rebalance),
         (f"--platform {run.platform}", result.run.follows_placer != run.follows_placer),
+        (f"the workload's strategy {', '.join(run.named_strategies)}", _lacks_strategies(run, result.run)),
         ("--move-time", result.run.move_time != run.move_time),
         (f"the custom metrics of {', '.join(run.measures)}", result.run.measures != run.measures),
         ("the baseline's custom metrics", run.checkout != run.baseline_checkout != result.run.baseline_checkout),
@@ -245,6 +248,11 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
         if is_ignored:
             return FailedRun(error=f"the other version of swarmlab ignores {what}, wanted: a later one", hopeless=True)
     return with_coded_notes(result)
+
+
+def _lacks_strategies(wanted: Run, done: Run) -> bool:
+    """Return whether a version before 0.10.0 has loaded no installed strategy, since the arm itself needs none."""
+    return not all(map(is_file, wanted.named_strategies)) and are_built_in(list_specs(done))
 
 
 def _call(process: FunctionProcess, run: Run) -> Any:

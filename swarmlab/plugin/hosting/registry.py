@@ -204,6 +204,8 @@ class PluginRegistry:
         self.choices = Choices()
         #: Whether `apply_choices` keeps the cluster's strategy. A clone with its own strategy does.
         self.keeps_initial = False
+        #: Whether the label of a service selects its strategy. Not so in the model of another scheduler.
+        self.reads_labels = True
         #: Rebalance strategy, if it is configured separately.
         self.configured_rebalance_strategy = rebalancing
         #: {pool: its strategy}
@@ -329,7 +331,7 @@ class PluginRegistry:
     def select(self, group: Group) -> SelectedStrategy:
         """Return the strategy of the group, and why it was selected."""
         text = group.labels.get(STRATEGY_LABEL)
-        if text:
+        if text and self.reads_labels:
             own = self._try_choice(text)
             if own is not None:
                 return SelectedStrategy(own, "service")

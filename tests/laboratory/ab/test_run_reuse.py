@@ -22,6 +22,7 @@ from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import fixed_inputs, run_keys
 from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
 from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
 from swarmlab.laboratory.experiment.measures import ADVISORY
 from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
@@ -147,13 +148,13 @@ def test_starting_over_never_deletes_earlier_runs():
 
 
 @pytest.mark.parametrize(("strategy", "is_own"), [("rebalance", False), ("./mover.py:Mover", True)])
-def test_a_scenario_that_loads_a_strategy_file_is_never_stored(strategy, is_own):
+def test_a_scenario_that_loads_a_strategy_file_is_never_cached(strategy, is_own):
     Path("mover.py").write_text("")
     Path("plan.yml").write_text(Path("rejoin.yml").read_text().replace("start: w3", f"rebalance-plan: '{strategy}'"))
     run = Run(workload="plan.yml", strategy="spread")
-    job = RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run)))
-    assert (run_keys.to_key(job, "local") == "") == is_own
-    assert (str(Path("mover.py").absolute()) in job.inputs.files) == is_own
+    job = ExperimentSnapshot({"": {}}).attach(RunJob(arm="", run=run))
+    assert run_keys.CacheRule().is_self_contained(job) != is_own
+    assert (str(Path("mover.py").absolute()) in job.sources) == is_own
 
 
 def test_own_code_is_reused_only_on_request(run_cache):

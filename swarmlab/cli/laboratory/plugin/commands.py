@@ -216,11 +216,15 @@ def _read_workload(options: argparse.Namespace) -> str:
 
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
-    from swarmlab.laboratory.experiment.candidate_process import open_catalog
+    from swarmlab.laboratory.experiment.candidate_process import are_built_in, open_catalog
+    from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
+    from swarmlab.laboratory.experiment.runs import Run
     from swarmlab.plugin.hosting.loading import queue_specs
 
-    names = [options.subject, options.strategy, *queue_specs(options.queue or "")]
-    return open_catalog([name for name in names if name], limits)
+    names = [name for name in (options.subject, options.strategy, *queue_specs(options.queue or "")) if name]
+    if (workload := options.scenario or options.workload) and are_built_in(names):  # Other catalogs are complete.
+        names += read_inputs(InputSources.of(Run(workload=workload, strategy=""))).named_strategies
+    return open_catalog(names, limits)
 
 
 def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...], str]:

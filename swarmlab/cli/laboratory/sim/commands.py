@@ -122,7 +122,8 @@ def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | No
     from swarmlab.plugin.hosting.frozen_code import read_code
 
     def list_inputs() -> list[str]:
-        return [*read_inputs(InputSources.of(run)).files, *read_code(list_specs(run)), *run.parameters.values()]
+        inputs = read_inputs(InputSources.of(run))
+        return [*inputs.files, *read_code([*list_specs(run), *inputs.named_strategies]), *run.parameters.values()]
 
     files = {"--log": options.log, "--html": options.html, "--export": options.export and options.export[1]}
     paths = [(flag, Path(file)) for flag, file in files.items() if file]
@@ -223,7 +224,7 @@ def _simulate(
         title = f"{given.queue or given.strategy} on {given.workload}"[:40]
         with (
             progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress,
-            open_run(given) as (run, host),
+            open_run(given, of_scenario=bool(options.scenario)) as (run, host, trace),
         ):
             host.explained_nodes = EXPLAINED_NODES if options.explain else 0
             if options.scenario:
@@ -232,7 +233,9 @@ def _simulate(
                 on_end()
             else:
                 try:
-                    result = simulate_with_host(run, host, log=log, progress=progress, watch=observer, on_end=on_end)
+                    result = simulate_with_host(
+                        run, host, log=log, progress=progress, watch=observer, trace=trace, on_end=on_end
+                    )
                 except Interrupted as error:
                     result = error.outcome
         results.append(result)

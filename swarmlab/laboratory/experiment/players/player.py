@@ -29,6 +29,7 @@ from swarmlab.laboratory.traces.notes import (
     Note,
 )
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 
 #: Called with the cluster and the duration of the run before it begins.
@@ -169,7 +170,8 @@ def create_player(
 
 def _load_platform_host(profile: PlatformProfile, host: Host) -> Host:
     """Return the host that places tasks as the platform does, without any plugin. Those of `host` observe it."""
-    own = Host.load(profile.baseline, (), {}, strict=True)
+    own = Host.load(profile.baseline, (), {}, strict=True, catalog=load_installed(shipped=True))
+    own.registry.reads_labels = False
     own.measuring_hosts += [host] if host.hooks.observers else host.measuring_hosts
     return own
 
