@@ -170,7 +170,7 @@ def summarize_exception(error: BaseException, path: str = "") -> str:
     """
     frames = traceback.extract_tb(error.__traceback__)
     own = [frame for frame in frames if path and Path(frame.filename).name == Path(path).name]
-    own = own or _find_user_frames(frames) or frames
+    own = own or find_user_frames(frames) or frames
     below = [frame for frame in frames[-1:] if frame is not own[-1] and not frame.filename.startswith((_PACKAGE, "<"))]
     lines = [f"{Path(frame.filename).name}, line {frame.lineno}" for frame in (*own[-1:], *below)]
     at = f" ({', then '.join(lines)})" if lines else ""
@@ -206,11 +206,11 @@ def _describe_fields(error: BaseException) -> str:
 
 def find_user_line(error: BaseException) -> str:
     """Return the user's last line that an exception passed, " (mine.py, line 12)"; empty if it passed none."""
-    own = _find_user_frames(traceback.extract_tb(error.__traceback__))
+    own = find_user_frames(traceback.extract_tb(error.__traceback__))
     return f" ({Path(own[-1].filename).name}, line {own[-1].lineno})" if own else ""
 
 
-def _find_user_frames(frames: Sequence[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
+def find_user_frames(frames: Sequence[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
     """Return the frames in files of the user; without any, those of the installed package that swarmlab called."""
     installed: dict[str, list[traceback.FrameSummary]] = {}
     for frame in frames:

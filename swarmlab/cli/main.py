@@ -88,6 +88,13 @@ def _complain(error: Exception, words: list[str]) -> int:
     if not isinstance(error, CommandError | api.SwarmlabError):
         raise error
     print(printable_lines(f"Error: {error}"), file=sys.stderr)
+    if isinstance(error, api.PluginError):
+        from swarmlab.plugin.hosting.tracebacks import format_traceback
+
+        if traceback := format_traceback(error):
+            print(printable_lines(traceback), file=sys.stderr)
+            if words[:2] == ["sim", "run"] and "--debug" not in words:
+                print("For all frames, or to use breakpoint(), add --debug.", file=sys.stderr)
     if isinstance(error, UsageError) and error.see:
         print(f"See '{error.see} --help'.", file=sys.stderr)
     if not Path(_EXAMPLES).exists() and any(re.search(rf"(^|[=:])(\./)?{_EXAMPLES}/", word) for word in words):

@@ -143,6 +143,7 @@ class ConsoleFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         room, event, fields = parse_record(record)
         time = datetime.fromtimestamp(record.created).astimezone().strftime("%H:%M:%S.%f")[:-3]
+        trace = self.formatException(record.exc_info) if record.exc_info else str(fields.pop("traceback", ""))
         words = [
             time,
             f"{record.levelname:<7}",
@@ -150,8 +151,7 @@ class ConsoleFormatter(logging.Formatter):
             event,
             *(f"{key}={_format_value(fields[key])}" for key in fields),
         ]
-        trace = f"\n{printable_lines(self.formatException(record.exc_info))}" if record.exc_info else ""
-        return printable(" ".join(words)) + trace
+        return printable(" ".join(words)) + (f"\n{printable_lines(trace)}" if trace else "")
 
 
 def _format_value(value: object) -> str:

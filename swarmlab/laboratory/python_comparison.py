@@ -33,7 +33,7 @@ from swarmlab.laboratory.experiment.runs import (
     FailedRun,
     Run,
     RunResult,
-    advise_on_estimates,
+    advise_on_speed,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
@@ -208,7 +208,7 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: 
     if report.interrupted:
         raise ComparisonInterrupted(result)
     runs = [run for arm in plan.arms for run in trial.outcomes(arm.name).values()]
-    if advice := advise_on_estimates(runs, "skip_estimates=True"):
+    for advice in advise_on_speed(runs, "skip_estimates=True"):
         _LOG.warning(advice)
     return result
 

@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.runs import (
     Arm,
     CandidateLimits,
     RunResult,
-    advise_on_estimates,
+    advise_on_speed,
     parse_preemption_cost,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -93,7 +93,7 @@ def run_workload(
     placing = None if isinstance(chosen, str) else chosen
     check_move_settings(run, placing, queue_plugin, own)
     result = simulate(run, strategy=placing, queue=queue_plugin, own=own)
-    if advice := advise_on_estimates([result], "skip_estimates=True"):
+    for advice in advise_on_speed([result], "skip_estimates=True"):
         logging.getLogger(__name__).warning(advice)
     return result
 

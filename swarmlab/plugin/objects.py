@@ -26,7 +26,10 @@ if TYPE_CHECKING:  # In the object API, these members are strings that also equa
     _NodeState: TypeAlias = Any
     _Availability: TypeAlias = Any
     _TaskState: TypeAlias = api.TaskState | Any
+    #: There it is a `ServiceName` with all members of its service.
+    _Service: TypeAlias = Any
 else:
+    _Service = api.ServiceId
     _Role, _NodeState, _Availability, _TaskState = api.NodeRole, api.NodeState, api.Availability, api.TaskState
 
 
@@ -265,7 +268,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
     #: Task id; empty during the decision that places the task.
     id: api.TaskId
     #: Service name (a `ServiceName`) in the object API, and service id in the vectorized API.
-    service: api.ServiceId = api.ServiceId("")
+    service: _Service = api.ServiceId("")
     #: Replica number from 1; 0 for the global modes.
     slot: int = 0
     #: Id of its node; empty while it is being placed.

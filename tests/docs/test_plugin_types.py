@@ -26,6 +26,8 @@ TYPES = {
 WORDS = """
 def check(task, node):
     return node.role == "manager", node.availability in ("drain", "pause"), task.state == "running", node == "w1"
+def read_service(task, view):
+    return task.service.replicas, task.service.full_name, view.services[task.service]
 """
 
 

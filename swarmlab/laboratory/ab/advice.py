@@ -42,16 +42,21 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         why_same = "" if standstill and not comparison.first_difference else _explain_same(comparison)
         hints = tuple(_suggest_objectives(comparison, arms))
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same, objective_hints=hints))
-    report = replace(report, comparisons=tuple(comparisons), run_commands=tuple(_list_run_commands(trial)))
+    report = _with_run_commands(replace(report, comparisons=tuple(comparisons)), trial)
     return _with_commands(report, trial, own)
 
 
-def _list_run_commands(trial: Trial) -> Iterator[str]:
-    plan = trial.plan
-    runs = [trial.outcomes(arm.name).get(plan.first_seed) for arm in plan.arms]
+def _with_run_commands(report: TrialReport, trial: Trial) -> TrialReport:
+    """Return the report with the commands for the first run of each arm, and for each failed one."""
+    plan, arms = trial.plan, {arm.name: arm for arm in trial.plan.arms}
+    runs = [trial.outcomes(name).get(plan.first_seed) for name in arms]
     names_nodes = any(run.reasons.names_nodes for run in runs if run and run.reasons)
-    for arm in plan.arms:
-        yield write_run_command(plan, arm, plan.first_seed, names_nodes=names_nodes)
+
+    def write(arm: str, seed: int) -> str:
+        return write_run_command(plan, arms[arm], seed, names_nodes=names_nodes)
+
+    failures = tuple(replace(one, command=write(one.arm, one.seed)) for one in report.failures)
+    return replace(report, run_commands=tuple(write(name, plan.first_seed) for name in arms), failures=failures)
 
 
 def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iterator[str]:

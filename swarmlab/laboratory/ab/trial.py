@@ -237,7 +237,13 @@ class Trial:
             replay=replay,
             comparisons=comparisons,
             failures=tuple(
-                FailedSeed(arm=arm.name, seed=seed, error=result.error, never_ends=result.never_ends)
+                FailedSeed(
+                    arm=arm.name,
+                    seed=seed,
+                    error=result.error,
+                    never_ends=result.never_ends,
+                    traceback=result.traceback,
+                )
                 for arm in plan.arms
                 for seed, result in sorted(self.results[arm.name].items())
                 if isinstance(result, FailedRun)

@@ -112,6 +112,9 @@ class FailedSeed(api.Value, frozen=True, kw_only=True):
     error: str
     #: As in `FailedRun`.
     never_ends: bool = False
+    traceback: str = ""
+    #: The `sim run` command that repeats the run.
+    command: str = ""
 
 
 class SeedMetrics(api.Value, frozen=True, kw_only=True):

@@ -24,6 +24,7 @@ from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Ru
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
+from swarmlab.plugin.hosting.tracebacks import format_traceback
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
@@ -187,7 +188,7 @@ def run_job(
     except EndlessPreemption as error:
         return error.to_failed_run()
     except api.PluginError as error:
-        return FailedRun(error=str(error), status="refused")
+        return FailedRun(error=str(error), status="refused", traceback=format_traceback(error))
     except api.SwarmlabError as error:
         return FailedRun(error=str(error))
     except Exception as error:

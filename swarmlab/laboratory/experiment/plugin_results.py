@@ -45,6 +45,8 @@ def with_plugin_results(
         hooks = tuple(host.plugin_notes.list_effective())
         result = replace(result, reasons=replace(result.reasons, plugin_metrics=added, effective_hooks=hooks))
     result = replace(result, metrics=measured, job_models=_hash_job_models(result.run, host))
+    if host.slow_hooks:
+        result = replace(result, slow_hooks=host.slow_hooks.describe(measured["run_seconds"]))
     return metrics.with_measures(result.with_notes(before=list_plugin_notes(host)))
 
 

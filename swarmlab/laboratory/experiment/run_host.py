@@ -1,5 +1,6 @@
 """Loads the strategies and plugins of a run."""
 
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
@@ -22,6 +23,7 @@ from swarmlab.plugin.hosting.loading import (
     with_offers,
 )
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.slow_hooks import SlowHooks
 
 
 def list_specs(run: Run) -> list[str]:
@@ -54,6 +56,7 @@ def open_host(
             regret=run.regret,
             catalog=catalog,
         )
+        host.slow_hooks = SlowHooks(time.perf_counter)
         for plugins, checkout in (run.measures, None), (run.baseline_measures, run.baseline_checkout):
             if plugins:
                 options = {key: value for each in plugins.values() for key, value in each.items()}

@@ -334,6 +334,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     failed_estimates: tuple[str, ...] = ()
     #: Whether the estimates took most of a long run. That depends on the machine, so it is no note.
     has_slow_estimates: bool = False
+    #: Likewise, a sentence for each filter or score that has slowed it down, with the line that prevents a shortcut.
+    slow_hooks: tuple[str, ...] = ()
 
     def with_notes(self, *, before: Iterable[Note] = (), after: Iterable[Note] = ()) -> "RunResult":
         """Return a copy with further notes, also in the fields that have only their texts."""
@@ -348,10 +350,12 @@ class RunResult(api.Value, frozen=True, kw_only=True):
         return replace(self, coded_notes=notes, notes=tuple(map(str, notes)), reasons=reasons)
 
 
-def advise_on_estimates(results: Sequence[RunResult], remedy: str = "--skip-estimates") -> str:
-    """Return how to skip the estimates if they have slowed a run down; otherwise nothing."""
-    is_slow = any(result.has_slow_estimates for result in results)
-    return f"compaction and inflation took most of a run's time; {remedy} leaves them out" if is_slow else ""
+def advise_on_speed(results: Sequence[RunResult], remedy: str = "--skip-estimates") -> list[str]:
+    """Return what has slowed these runs down: lines of the user, or the estimates, which `remedy` skips."""
+    sentences = sorted({sentence for result in results for sentence in result.slow_hooks})
+    if any(result.has_slow_estimates for result in results):
+        sentences.append(f"compaction and inflation took most of a run's time; {remedy} leaves them out")
+    return sentences
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):
@@ -363,6 +367,8 @@ class FailedRun(api.Value, frozen=True, kw_only=True):
     status: FailureStatus = "failed"
     #: The error is `EndlessPreemption`, which a comparison counts as undone work.
     never_ends: bool = False
+    #: The author's frames, if a strategy or plugin has raised an exception.
+    traceback: str = ""
 
 
 class EndlessPreemption(api.PluginError):

@@ -177,6 +177,17 @@ def list_failures(report: TrialReport, where: str = "") -> list[str]:
     ]
 
 
+def explain_failures(report: TrialReport) -> list[str]:
+    """Return lines about the first exception of each arm: its traceback, and the command that repeats it."""
+    lines, explained = list[str](), set[str]()
+    for failure in report.failures:
+        if failure.traceback and failure.arm not in explained:
+            explained.add(failure.arm)
+            lines += failure.traceback.splitlines()
+            lines.append(f"Repeat this run of {failure.arm}: {failure.command}")
+    return lines
+
+
 def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     """Return the notes that explain the results. `is_short`: without those about the usual method."""
     plan = report.plan

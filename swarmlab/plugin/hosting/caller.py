@@ -18,6 +18,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     InvalidResult,
     PluginTimeout,
 )
+from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
 from swarmlab.plugin.strategy import Strategy
 
 _T = TypeVar("_T")
@@ -69,6 +70,8 @@ class PluginCaller:
         self._timeouts: dict[tuple[str, str, str], api.Instant] = {}
         #: {(plugin, hook): the scope of its last call}
         self._scopes: dict[tuple[str, str], str] = {}
+        #: (plugin, locations) of the results of `take_traceback`.
+        self._tracebacks: set[tuple[str, tuple[str, ...]]] = set()
 
     def close(self) -> None:
         """End the process in which the calls run, if they have one."""
@@ -254,6 +257,16 @@ class PluginCaller:
         names = set(plugins)
         self._remove_breakers([key for key in self._breakers if key[0] in names])
         self._blocked = {key for key in self._blocked if key[0] not in names}
+        self._tracebacks = {key for key in self._tracebacks if key[0] not in names}
+
+    def take_traceback(self, fault: api.PluginError) -> str:
+        """Return the traceback of a fault on a live cluster; empty if this code has failed at those lines before."""
+        text = format_traceback(fault)
+        key = fault.plugin, list_locations(text)
+        if self.deadlines is None or key in self._tracebacks:
+            return ""
+        self._tracebacks.add(key)
+        return text
 
     def pop_faults(self) -> tuple[api.PluginError, ...]:
         """Return the faults since the last call, and clear them. Hooks blocked by these faults are called again."""
@@ -275,7 +288,7 @@ class PluginCaller:
             fault = api.PluginError(plugin, hook, f"{RAISED} {summarize_exception(error)}")
         if self.strict:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
-        self._faults.append(fault)
+        self._faults.append(with_traceback(fault, format_traceback(error)))
         scope = self._scopes.get((plugin, hook), hook)
         self._blocked.add((plugin, scope))
         if self.deadlines is None:

@@ -40,6 +40,7 @@ from swarmlab.plugin.hosting.registry import (
 )
 from swarmlab.plugin.hosting.result_forms import check_type, fill_undefined, find_refused, to_scores
 from swarmlab.plugin.hosting.round_pause import RoundPause
+from swarmlab.plugin.hosting.slow_hooks import TIMED_HOOKS, SlowHooks
 from swarmlab.plugin.hosting.validation import (
     call_located,
     validate_costs,
@@ -89,6 +90,8 @@ class HookCalls:
         #: Those of them that name an input which the queue ignores.
         self.unmodelled: list[str] = []
         self.measure_names, self.plugin_notes = MeasureNames(), PluginNotes()
+        #: Only the host of a run has them.
+        self.slow_hooks: SlowHooks | None = None
         #: Other hosts whose measures replace the own ones, so that the arms of a comparison have the same.
         self.measuring_hosts: list[HookCalls] = []
         #: {plugin: the first error of its observer}, if this is such a host.
@@ -315,6 +318,8 @@ class HookCalls:
         for one in functions:
             call = partial(_call_hook, one, arguments, check)
             is_own = not is_shipped(one.function)
+            if is_own and self.slow_hooks and hook in TIMED_HOOKS:
+                call = partial(self.slow_hooks.call, one, hook, call)
             if self.recall is not None and group is not None and view is not None:
                 call = partial(self.recall, one, group, view, call)
             if is_own or hook != "score":  # Shipped strategies read labels that a cluster need not have.

@@ -84,6 +84,8 @@ class GroupLadders:
                 compute_ladder, function, self._group, view, calls.hooks.options, self._depths, hook == _FILTER
             )
             ladder = calls.call_for_group(function, hook, self._group, work)
+            if calls.slow_hooks and ladder and not ladder.is_pure:
+                calls.slow_hooks.add_doubt(function, hook, ladder.doubt)
             if ladder is None or ladder.doubt or (ladder.has_tuples and self._is_added(function, view)):
                 return False
             found[function] = ladder

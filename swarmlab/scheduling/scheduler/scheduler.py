@@ -59,10 +59,12 @@ _EVENTS = {"open": "plugin-left-out", "half-open": "plugin-tried", "closed": "pl
 
 def fault_records(host: Host, faults: Iterable[PluginError] | None = None) -> list[Record]:
     """Return `faults`, by default those of plugins since the last call, then the changes of circuit breakers."""
-    records = [
-        Record("plugin-failed", {"plugin": fault.plugin, "hook": fault.hook, "error": str(fault)})
-        for fault in (host.caller.pop_faults() if faults is None else faults)
-    ]
+    records = []
+    for fault in host.caller.pop_faults() if faults is None else faults:
+        fields = {"plugin": fault.plugin, "hook": fault.hook, "error": str(fault)}
+        if traceback := host.caller.take_traceback(fault):
+            fields["traceback"] = traceback
+        records.append(Record("plugin-failed", fields))
     for change in host.caller.pop_breaker_changes():
         fields = {"plugin": change.plugin, "hook": change.hook, "error": change.error}
         if change.state == "open":

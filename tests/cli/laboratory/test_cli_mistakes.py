@@ -75,9 +75,9 @@ def test_an_error_in_a_library_names_the_line_of_the_strategy(mine):
     words = ["sim", "run", *SMALL, "--strategy", mine("np.stack([])")]
     plain, debugged = run_command(words), run_command([*words, "--debug"])
     assert "(mine.py, line 6, then shape_base.py, line " in plain.err
-    assert "Traceback" not in plain.err
+    assert ['shape_base.py", line' in one.err for one in (plain, debugged)] == [False, True]
     assert 'mine.py", line 6, in score' in debugged.err
-    assert debugged.err.endswith(plain.err)
+    assert debugged.err.endswith(plain.err.partition("For all frames")[0])
     assert debugged.code == plain.code != Exit.OK
     assert "--debug cannot be combined" in run_command([*words, "--debug", "--run-timeout", "1s"]).err
 

@@ -33,8 +33,8 @@ from swarmlab.laboratory.experiment.backends import create_backend
 from swarmlab.laboratory.experiment.candidate_process import release_libraries, share_libraries
 from swarmlab.laboratory.experiment.output_paths import check_outputs
 from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
-from swarmlab.laboratory.experiment.runs import RunResult, advise_on_estimates
-from swarmlab.laboratory.reports.report_text import list_failures
+from swarmlab.laboratory.experiment.runs import RunResult, advise_on_speed
+from swarmlab.laboratory.reports.report_text import explain_failures, list_failures
 from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
@@ -141,7 +141,9 @@ def _report(
         where = f" on {name}" if len(names) > 1 else ""
         for line in list_failures(report.for_readers(), where):
             print(f"Failed: {line}", file=sys.stderr)
-    if advice := advise_on_estimates(
+        for line in explain_failures(report.for_readers()):
+            print_line(line, error=True)
+    for advice in advise_on_speed(
         [run for arms in _list_outcomes(trials) for own in arms.values() for run in own.values()]
     ):
         print_line(f"Note: {advice}", error=True)

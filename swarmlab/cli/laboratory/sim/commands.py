@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
-    from swarmlab.laboratory.experiment.runs import advise_on_estimates, fill_seed
+    from swarmlab.laboratory.experiment.runs import advise_on_speed, fill_seed
 
     log = output_file("--log", options.log)
     for flag in "workload", "scenario", "cluster":
@@ -70,14 +70,14 @@ def run(options: argparse.Namespace) -> int:
     if summaries:
         # The other strategies run only for a page or for Grafana, which must not change the exit code.
         others = [f"{one.strategy}: {failure}" for one in summaries[1:] for failure in one.failures]
-        for note in (*summaries[0].notes, *others):
+        for note in (*summaries[0].notes, *others, *results[0].slow_hooks):
             print_line(f"Note: {note}", error=True)
         return report_failures(summaries[0].failures)
     shown = ABOUT_MOVES if options.output in ("table", "wide") else ()
     for coded in results[0].coded_notes:
         if coded.code not in shown:
             print_line(f"Note: {coded}", error=True)
-    if advice := advise_on_estimates(results[:1]):
+    for advice in advise_on_speed(results[:1]):
         print_line(f"Note: {advice}", error=True)
     if results[0].done < 1:
         print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)

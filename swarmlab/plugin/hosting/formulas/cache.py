@@ -41,6 +41,8 @@ class FormulaCache:
 
     def __init__(self, tracer: Tracer, *, is_filter: bool) -> None:
         self._tracer, self._is_filter = tracer, is_filter
+        #: Why the last trace gave no formula.
+        self.doubt = ""
         self._inputs = InputReader()
         self._credit: float = MOST_CREDIT
         #: Whether the last evaluation has saved time, apart from its trace.
@@ -110,6 +112,7 @@ class FormulaCache:
         except BaseException:
             self._is_faulty = True
             raise
+        self.doubt = formula.doubt
         self._credit -= TRACE_COST + _to_calls(RUN_TIME * formula.runs, view)
         if formula.is_late:
             self._credit -= LATE_COST

@@ -1,0 +1,53 @@
+"""Finds the lines that keep filters and scores from their shortcuts, if that has slowed a run down."""
+
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from swarmlab.plugin.hosting.hook_implementations import HookFunction
+
+_T = TypeVar("_T")
+#: The hooks that have shortcuts.
+TIMED_HOOKS = ("score", "swarmlab_filter", "swarmlab_score")
+#: They are slow if they take more than these seconds, and more than this share of a run.
+SLOW_SECONDS, SLOW_SHARE = 2.0, 1 / 3
+
+
+class SlowHooks:
+    """The real time of an author's filters and scores, and the doubts about them. No decision depends on it."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._seconds = 0.0
+        #: {(function, its hook): why it is not pure, if a ladder has shown that}
+        self._doubts: dict[tuple[HookFunction, str], str] = {}
+
+    def call(self, function: HookFunction, hook: str, work: Callable[[], _T]) -> _T:
+        """Return the result of `work`, which calls the function."""
+        self._doubts.setdefault((function, hook), "")
+        began = self._clock()
+        result = work()
+        self._seconds += self._clock() - began
+        return result
+
+    def add_doubt(self, function: HookFunction, hook: str, doubt: str) -> None:
+        """Store why a function is not pure."""
+        self._doubts[function, hook] = doubt
+
+    def describe(self, run_seconds: float) -> tuple[str, ...]:
+        """Return a sentence for each function without a shortcut; none if the run was fast, or slow for other work."""
+        if self._seconds <= max(SLOW_SECONDS, SLOW_SHARE * run_seconds):
+            return ()
+        sentences = []
+        for (function, hook), impurity in self._doubts.items():
+            if doubt := impurity or _read_formula_doubt(function.function):
+                sentences.append(f"{hook} of {function.plugin} slows the run, as it is called for each task: {doubt}")
+        return tuple(sentences)
+
+
+def _read_formula_doubt(function: Any) -> str:
+    """Return why a function has no formula. Only those in a plugin process can have one."""
+    if not hasattr(function, "find_remote"):
+        return ""
+    owner = (function.__self__,) if inspect.ismethod(function) else ()
+    return str(function.find_remote(*owner).read_doubt())
