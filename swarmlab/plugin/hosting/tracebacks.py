@@ -33,7 +33,7 @@ def format_traceback(error: BaseException) -> str:
         error = error.__cause__
     if isinstance(error, PluginTraceback):
         return str(error)
-    if isinstance(error, api.PluginError) or not (frames := _format_frames(error)):
+    if not _is_from_plugin_call(error) or not (frames := _format_frames(error)):
         return ""
     lines = [f"Traceback{_describe_group(error)} (most recent call last):", *frames]
     for cause in islice(_list_causes(error), _MOST_CAUSES):
@@ -45,6 +45,13 @@ def format_traceback(error: BaseException) -> str:
 def list_locations(text: str) -> tuple[str, ...]:
     """Return those lines of a traceback that are the same for any task and node."""
     return tuple(line for line in text.splitlines() if line.startswith(_FRAME))
+
+
+def _is_from_plugin_call(error: BaseException) -> bool:
+    """Return whether the caller of a plugin has caught it. In a client, the cause of an error is that of gRPC."""
+    if isinstance(error, api.PluginError) or error.__traceback__ is None:
+        return False
+    return str(error.__traceback__.tb_frame.f_globals.get("__name__")).startswith("swarmlab.plugin.")
 
 
 def _list_causes(error: BaseException) -> Iterator[BaseException]:

@@ -112,12 +112,18 @@ def test_a_long_traceback_and_its_cause():
         except KeyError as error:
             raise ValueError from error
 
-    with pytest.raises(ValueError, match=r"^$") as raised:
-        wrap()
+    with pytest.raises(api.PluginError) as raised:
+        Host.load("spread", strict=True).caller.call(wrap, "mine", "swarmlab_score", None)
     own, cause = format_traceback(raised.value).split("It followed KeyError: 'price'")
     assert list_functions(own)[-1] == "wrap"
     assert list_functions(cause) == ["wrap", *["descend"] * 19]
     assert "[30 more]" in cause
+
+
+def test_an_exception_of_other_code_has_none():
+    with pytest.raises(KeyError) as raised:
+        descend(1)
+    assert format_traceback(raised.value) == format_traceback(KeyError()) == ""
 
 
 def test_a_live_host_reports_each_traceback_once():
