@@ -19,6 +19,7 @@ from typing import Any, Literal, TextIO
 
 from swarmlab.formats.notation.terminal import printable, printable_lines
 from swarmlab.moved_modules import MOVED, to_earlier_path, to_present_path
+from swarmlab.plugin.hosting.file_import import to_own_name
 
 Format = Literal["auto", "console", "json"]
 FORMATS = ("auto", "console", "json")
@@ -34,6 +35,7 @@ PARTS = (
 )
 #: Prefix of the names of all loggers of swarmlab.
 _ROOT = "swarmlab"
+_OWN_PACKAGES = (_ROOT, "swarmlab_strategies", "swarmlab_plugins")
 #: Events that are logged as warnings.
 _WARNINGS = frozenset(
     {
@@ -104,7 +106,9 @@ def parse_record(record: logging.LogRecord) -> tuple[str, str, dict[str, Any]]:
     """Return the room, the event and the fields of a log record."""
     if isinstance(record.msg, StructuredMessage):
         return record.msg.component, record.msg.event, dict(record.msg.fields)
-    room = _to_room(record.name.rpartition(".")[0]) if record.name.startswith(_ROOT) else record.name
+    if record.name.partition(".")[0] not in _OWN_PACKAGES:  # The messages of others are free text.
+        return to_own_name(record.name), record.getMessage(), {}
+    room = _to_room(record.name.rpartition(".")[0])
     template = str(record.msg)
     first = _KEY.search(template)
     if first is None or not isinstance(record.args, tuple) or first.start() == 0:

@@ -17,6 +17,7 @@ from swarmlab.control_plane.node import Ports
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.framework.metrics.registry import MetricsSnapshot
@@ -124,7 +125,7 @@ class AttachedCluster(StackedContext):
         if config.state_dir is not None:
             make_directory(config.state_dir)
             stack.enter_context(DirectoryLock(config.state_dir / "lock"))
-        host = self._load_host(stack.enter_context(closing(PluginProcess(self.clock))))
+        host = self._load_host(stack.enter_context(closing(PluginProcess(self.clock, start_plugin_server))))
         self.registry = host.registry
         self._group = await stack.enter_async_context(asyncio.TaskGroup())
         signal = FailureSignal()

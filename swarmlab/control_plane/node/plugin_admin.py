@@ -7,6 +7,7 @@ from swarmlab import api
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of, reload_plugins
+from swarmlab.plugin.hosting.reload import releasing_code
 from swarmlab.scheduling.scheduler import Scheduler
 
 #: Records an event: (component, name, fields).
@@ -101,9 +102,10 @@ class PluginAdmin:
         """
 
         def replace_plugins() -> tuple[str, ...]:
-            reloaded = reload_plugins(self._host, name)
-            reloaded.dry_run(self._scheduler.view_for(view, self._clock(), reloaded.host))
-            self._host.replace_plugins(reloaded.host, reloaded.names)
+            with releasing_code(self._host):
+                reloaded = reload_plugins(self._host, name)
+                reloaded.dry_run(self._scheduler.view_for(view, self._clock(), reloaded.host))
+                self._host.replace_plugins(reloaded.host, reloaded.names)
             return reloaded.names
 
         try:

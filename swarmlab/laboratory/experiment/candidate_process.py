@@ -9,7 +9,7 @@ import socket
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO
@@ -34,8 +34,10 @@ from swarmlab.plugin.hosting.loading import (
 )
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.confinement import check_confinement
+from swarmlab.plugin.hosting.processes.debuggers import without_debugger
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
 from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, LibraryImports, WaitRequest
+from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS
 
 #: Environment variables that a confined process gets.
 CONFINED_ENVIRONMENT = (
@@ -52,6 +54,8 @@ CONFINED_ENVIRONMENT = (
 STOP_SECONDS = 10.0
 #: Most fork servers for the libraries of an arm. Each adds those that a further run has imported.
 _MOST_SERVERS = 4
+#: Time to exit for code that has hung at an earlier exit. An experiment would wait for it after each run.
+_SHORT_EXIT_SECONDS = 0.2
 
 
 class ForkServer:
@@ -59,7 +63,8 @@ class ForkServer:
 
     def __init__(self, start: StartProcess) -> None:
         # Each packet is a whole request, so forks of this process can send theirs on the same connection.
-        self._process = OwnedProcess(start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
+        with without_debugger():
+            self._process = OwnedProcess(start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
 
     @property
     def has_ended(self) -> bool:
@@ -98,13 +103,19 @@ class ForkedProcess:
         self.pid = server.request(request, *connections) or 0
 
     def wait(self, seconds: float) -> int | None:
+        began = time.monotonic()
         with suppress(OSError):  # Its exit code is lost with the server.
-            return self._server.request(WaitRequest(process=self.pid, seconds=seconds))
+            while True:
+                code = self._server.request(WaitRequest(process=self.pid))
+                waited = time.monotonic() - began
+                if code is not None or waited >= seconds:
+                    return code
+                time.sleep(0.005 + waited / 50)
         return None
 
     def kill(self) -> None:
         with suppress(OSError):  # Then it has ended with the server.
-            self._server.request(WaitRequest(process=self.pid, seconds=0, kill=True))
+            self._server.request(WaitRequest(process=self.pid, kill=True))
 
 
 class _SharedLibraries:
@@ -141,6 +152,8 @@ class _SharedLibraries:
 _libraries: dict[object, _SharedLibraries] | None = None
 #: {confined: (what the server has inherited, server)}. Another environment or standard error needs another server.
 _servers: dict[bool, tuple[object, ForkServer]] = {}
+#: The strategies and plugins of the processes that have hung at their exit.
+_hanging: set[frozenset[str]] = set()
 
 
 def share_libraries() -> None:
@@ -154,6 +167,7 @@ def release_libraries() -> None:
     """Undo `share_libraries`, and end its processes."""
     global _libraries
     _libraries = None
+    _hanging.clear()
 
 
 def _find_libraries(specs: Sequence[str], checkout: Checkout | None) -> _SharedLibraries | None:
@@ -221,10 +235,17 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checko
         start = partial(_fork, request, confined=limits.confined)
     is_trusted = not limits.confined
     call_limits = CallLimits(limits.decision, may_extend=is_trusted, total=limits.run or None, has_flags=is_trusted)
-    with closing(PluginProcess(lambda: api.Instant(time.monotonic_ns()), start, call_limits, sources)) as process:
+    exit_seconds = _SHORT_EXIT_SECONDS if frozenset(specs) in _hanging else EXIT_SECONDS
+    call_limits = call_limits._replace(exit_seconds=exit_seconds if is_trusted else 0)
+    process = PluginProcess(lambda: api.Instant(time.monotonic_ns()), start, call_limits, sources)
+    try:
         yield load_installed(process)
         if libraries is not None:
             libraries.add_imports_of(process)
+    finally:
+        process.close()
+        if process.has_hung_at_exit:
+            _hanging.add(frozenset(specs))
 
 
 def _fork(request: ForkRequest, connection: socket.socket, *, confined: bool) -> ForkedProcess:

@@ -16,6 +16,7 @@ from swarmlab.control_plane.node import MemberStart, NodeLifecycle, NodeRecord
 from swarmlab.control_plane.node.node_lifecycle import LOCKED
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.restart_heartbeats import hand_over_heartbeats
@@ -96,7 +97,7 @@ class Daemon(StackedContext):
         self.config = config
         self.clock = LiveClock()
         self.event_log = event_log or EventLog(self.clock)
-        self._plugin_process = PluginProcess(self.clock)
+        self._plugin_process = PluginProcess(self.clock, start_plugin_server)
         #: Returns the strategies and plugins for the node's manager. They are loaded once.
         self.host = cache(lambda: config.host(self._plugin_process))
         self._policy = cache(

@@ -14,6 +14,7 @@ from swarmlab.control_plane.node.decision_core import Request
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.handlers import service_handler
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.loop_driver import LiveClock, new_seed
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.edges.stacked_context import StackedContext
@@ -93,7 +94,7 @@ class EmbeddedCluster(StackedContext):
         self.event_log = EventLog(self.clock)
         self.events, self.follow_events = self.event_log.since, self.event_log.stream
         # Errors of the configuration have to appear now. Each manager has its own host.
-        with closing(PluginProcess(self.clock)) as process:
+        with closing(PluginProcess(self.clock, start_plugin_server)) as process:
             self._host = config.host(process)
         self.executor = ""
         #: Why "auto" has become the executor sim, with the remedy.

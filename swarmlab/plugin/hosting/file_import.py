@@ -11,7 +11,7 @@ import importlib.util
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from difflib import get_close_matches
@@ -106,6 +106,12 @@ class FileImport:
     def neighbours(self) -> dict[ModuleType, str]:
         """{module: dotted name} of the neighbours that are imported so far."""
         return {module: name for name, module in self._modules.items() if name and module is not self.module}
+
+    def share_only(self, modules: Collection[ModuleType]) -> None:
+        """Forget all other modules of the files that were loaded together with this one."""
+        for path, (module, _) in list(self._shared.items()):
+            if module not in modules:
+                del self._shared[path]
 
     def read_sources(self) -> dict[Path, bytes]:
         """Read the file and all neighbours that import statements reach, so that a later import gets this version."""
@@ -313,10 +319,41 @@ def is_loaded_file(module: str) -> bool:
     return module.startswith(_PREFIX)
 
 
+def to_own_name(module: str) -> str:
+    """Return the name of a module as its author knows it."""
+    return module.removeprefix(_PREFIX)
+
+
 def forget_shared_modules() -> None:
     """Let later loads execute all their modules again."""
     global _shared
     _shared = {}
+
+
+def forget_imports() -> None:
+    """Drop all references to the loaded files, except those in `sys.modules`."""
+    _IMPORTS.clear()
+    forget_shared_modules()
+
+
+def save_imports() -> Callable[[], None]:
+    """Return a function that undoes all later imports of files."""
+    imports, modules = dict(_IMPORTS), _list_registered()
+
+    def restore() -> None:
+        forget_imports()
+        _IMPORTS.update(imports)
+        for name in _list_registered():
+            del sys.modules[name]
+        sys.modules.update(modules)
+
+    return restore
+
+
+def _list_registered() -> dict[str, ModuleType]:
+    """Return the entries of `sys.modules` for loaded files. The modules of a package have two each."""
+    modules = {name: module for name, module in sys.modules.copy().items() if type(module) is ModuleType}
+    return {name: module for name, module in modules.items() if is_loaded_file(vars(module).get("__name__", ""))}
 
 
 def suggest_files(path: str) -> str:

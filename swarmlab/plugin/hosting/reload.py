@@ -1,9 +1,10 @@
 """Reload plugin files while their host keeps running."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from difflib import get_close_matches
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
@@ -16,6 +17,17 @@ from swarmlab.plugin.views import ClusterView
 
 #: Maximum number of services in a dry run.
 DRY_RUN_SERVICES = 20
+
+
+@runtime_checkable
+class ReloadingLoader(Protocol):
+    """A `PluginLoader` that keeps all code until it is told to release it."""
+
+    def begin_reload(self) -> None:
+        """Remember what is loaded now."""
+
+    def end_reload(self, has_succeeded: bool) -> None:
+        """Release the code that was replaced since `begin_reload`; after a failure, the new code."""
 
 
 class ReloadedPlugins(NamedTuple):
@@ -38,6 +50,35 @@ class ReloadedPlugins(NamedTuple):
                 raise fault
 
 
+@contextmanager
+def releasing_code(host: Host) -> Iterator[None]:
+    """Release the code that a reload within the context replaces. If that raises, release the new code instead."""
+    loader, caller = host.registry.catalog.loader, host.caller
+    if not isinstance(loader, ReloadingLoader) or not _list_files(host):
+        yield
+        return
+
+    def call(work: Callable[[], None]) -> None:
+        try:
+            caller.call_with_timeout(work, "plugins", "reload", caller.limits.decision)
+        except api.PluginError as error:  # The process has ended, which does not change the result of the reload.
+            caller.add_fault(error)
+
+    call(loader.begin_reload)
+    has_succeeded = False
+    try:
+        yield
+        has_succeeded = True
+    finally:
+        call(partial(loader.end_reload, has_succeeded))
+
+
+def _list_files(host: Host) -> Collection[str]:
+    """Return the names of the strategies and plugins that were loaded from files."""
+    registry = host.registry
+    return dict.fromkeys((*registry.sources.plugins, *(one.name for one, spec in registry.started_strategies if spec)))
+
+
 def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
     """Load the current file of the strategy or plugin `name`; without a name, all files.
 
@@ -47,8 +88,7 @@ def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
         UnknownPlugin: There is none of that name, or it was not loaded from a file.
         PluginError: It cannot be loaded, is not valid, or has another name now.
     """
-    registry = host.registry
-    files = dict.fromkeys((*registry.sources.plugins, *(one.name for one, spec in registry.started_strategies if spec)))
+    files = _list_files(host)
     if not files or (name and name not in files):
         raise api.UnknownPlugin(
             name or "plugin reload",

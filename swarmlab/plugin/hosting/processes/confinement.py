@@ -124,7 +124,10 @@ def keep_apart() -> None:
 def _check_threads() -> None:
     count = sum(1 for _ in Path("/proc/self/task").iterdir())
     if count != 1:
-        raise api.Unsupported(f"the process has {count} threads, wanted: 1, because limits would not bind the others")
+        raise api.Unsupported(
+            f"the process has {count} threads, wanted: 1, because limits would not bind the others; "
+            "a debugger or profiler works with `swarmlab sim run --debug`"
+        )
 
 
 @cache

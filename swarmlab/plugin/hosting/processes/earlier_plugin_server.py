@@ -43,7 +43,7 @@ class EarlierPluginServer(PluginServer):
 
     def describe_strategy(self, spec: str, source: bytes) -> LoadedStrategy:
         loaded = super().describe_strategy(spec, _to_sources(spec, source))
-        self._classes[spec, source] = self._classes[spec, loaded.source]
+        self._code.classes[spec, source] = self._code.classes[spec, loaded.source]
         return loaded if loaded.plain else replace(loaded, api=min(loaded.api, API))
 
     def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:

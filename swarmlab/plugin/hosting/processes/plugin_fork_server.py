@@ -17,10 +17,10 @@ import socket
 import sys
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 import numpy as np
@@ -39,6 +39,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     members_of,
     types_of,
 )
+from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS, flush_files, skip_library_teardown
 from swarmlab.plugin.hosting.processes.shared_libraries import import_libraries
 
 #: Most seconds for the imports of libraries, as for the loading of a plugin.
@@ -47,7 +48,10 @@ _IMPORT_SECONDS = 60
 
 def main() -> None:
     """Fork plugin servers until the laboratory ends."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # It is for plugin servers.
     _prepare_forks()
+    skip_library_teardown()
+    flush_files()  # Each fork would write the buffers again.
     gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
     gc.set_threshold(20_000, 10, 10)
     gc.enable()
@@ -55,8 +59,8 @@ def main() -> None:
 
 
 def _fork_on_requests(control: socket.socket) -> None:
-    #: {process: exit code, once it has ended}
-    processes: dict[int, int | None] = {}
+    #: {process: the seconds that it gets to exit}
+    processes: dict[int, float] = {}
     while True:
         data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
         if not data:
@@ -70,13 +74,15 @@ def _fork_on_requests(control: socket.socket) -> None:
                 (_preload if request.preloads else _serve)(request, descriptors[1:])
             for descriptor in descriptors[1:]:
                 os.close(descriptor)
-            processes[answer or 0] = None
+            processes[answer or 0] = _find_exit_seconds(request)
         else:
-            answer = _wait(request, processes)
+            answer = _read_exit_code(request.process)
+            if request.kill:
+                _kill(request.process)
+                del processes[request.process]
         with socket.socket(fileno=descriptors[0]) as reply, suppress(BrokenPipeError):
             reply.send(msgspec.json.encode(answer))
-    for process in tuple(processes):
-        _wait(WaitRequest(process=process, seconds=0, kill=True), processes)
+    _end_all(processes)
     os._exit(0)  # The laboratory waits for this, and nothing needs cleaning up.
 
 
@@ -92,26 +98,37 @@ def _prepare_forks() -> None:
         msgspec.msgpack.Decoder(kind)  # It stores the types of the fields in the classes.
 
 
-def _wait(request: WaitRequest, processes: dict[int, int | None]) -> int | None:
-    """Return the exit code of a process; None if it runs, or was ended by this request."""
-    process, until = request.process, time.monotonic() + request.seconds
-    while processes[process] is None:
-        # The group exists until its leader is waited for, so no other one can have its number.
-        found = os.waitid(os.P_PID, process, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        if found is not None:
-            processes[process] = found.si_status if found.si_code == os.CLD_EXITED else -found.si_status
-        elif time.monotonic() >= until:
-            break
-        else:
-            time.sleep(0.001)
-    code = processes[process]
-    if request.kill:
-        for kill in (os.kill, os.killpg):  # It may not have its group yet.
-            with suppress(ProcessLookupError, PermissionError):
-                kill(process, signal.SIGKILL)
-        os.waitpid(process, 0)
-        del processes[process]
-    return code
+def _find_exit_seconds(request: ForkRequest) -> float:
+    if request.preloads:
+        return EXIT_SECONDS + 1  # It ends its own forks first.
+    return EXIT_SECONDS if request.files is None else 0
+
+
+def _end_all(processes: Mapping[int, float]) -> None:
+    """End the processes that their owners have left behind, such as the workers of a pool after Ctrl-C."""
+    began = time.monotonic()
+    for process in processes:
+        os.kill(process, signal.SIGINT)
+    for process in sorted(processes, key=processes.__getitem__):
+        while _read_exit_code(process) is None and time.monotonic() < began + processes[process]:
+            time.sleep(0.002)
+        _kill(process)
+
+
+def _read_exit_code(process: int) -> int | None:
+    """Return the exit code of a process; None if it runs."""
+    # The group exists until its leader is waited for, so no other one can have its number.
+    found = os.waitid(os.P_PID, process, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    if found is None:
+        return None
+    return found.si_status if found.si_code == os.CLD_EXITED else -found.si_status
+
+
+def _kill(process: int) -> None:
+    for kill in (os.kill, os.killpg):  # It may not have its group yet.
+        with suppress(ProcessLookupError, PermissionError):
+            kill(process, signal.SIGKILL)
+    os.waitpid(process, 0)
 
 
 def _enter(request: ForkRequest) -> None:
@@ -135,16 +152,18 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
         can_share = import_libraries(libraries)
         signal.alarm(0)
         sys.stdout.flush()
-        if can_share:
-            gc.freeze()
-            control = socket.socket(fileno=descriptors[0])
-            control.send(b"1")
-            _fork_on_requests(control)
-    finally:
+        flush_files()
+        if not can_share:
+            os._exit(1)
+        gc.freeze()
+        control = socket.socket(fileno=descriptors[0])
+        control.send(b"1")
+    except BaseException:
         os._exit(1)
+    _fork_on_requests(control)
 
 
-def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
+def _serve(request: ForkRequest, descriptors: Sequence[int]) -> NoReturn:
     """Become a plugin server, with the limits of the request."""
     try:
         _enter(request)
@@ -165,8 +184,10 @@ def _serve(request: ForkRequest, descriptors: Sequence[int]) -> None:
         server.run()
     except BaseException:
         traceback.print_exc()
-    finally:
         os._exit(1)
+    if request.files is not None:
+        os._exit(0)  # A confined process has nothing to save, and gets no time outside its calls.
+    sys.exit(0)
 
 
 if __name__ == "__main__":

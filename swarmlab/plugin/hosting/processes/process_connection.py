@@ -3,8 +3,10 @@
 import itertools
 import os
 import signal
+import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,6 +24,7 @@ from swarmlab.plugin import (
     Plan,
     PluginError,
 )
+from swarmlab.plugin.hosting.processes.debuggers import without_debugger
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     BRANCHES,
     LADDER,
@@ -103,13 +106,27 @@ class ProcessConnection(PluginConnection):
         self._groups: dict[str, list[Group]] = {}
         self._placements: dict[Any, Placement] = {}
         try:
-            self._process = OwnedProcess(start)
+            with without_debugger():
+                self._process = OwnedProcess(start)
         except OSError as error:
             raise PluginError("plugin process", "", f"cannot be started: {error.strerror}") from error
         self._messages = MessageSocket(self._process.connection)
         self.pid = self._process.pid
-        #: End the process, whatever it does.
-        self.close = self._process.end
+        #: Whether the process has yet to react to the last message.
+        self._is_busy = False
+
+    def close(self, seconds: float) -> bool:
+        """End the process, whatever it does. It gets these seconds to exit. Return whether it has exceeded them."""
+        try:
+            if not (seconds and self.is_ready and self._process.is_running):
+                return False
+            with suppress(OSError):  # It may have ended.
+                self._process.connection.shutdown(socket.SHUT_RDWR)
+                if self._is_busy:
+                    os.kill(self.pid, signal.SIGINT)
+            return self._process.wait(seconds) is None
+        finally:
+            self._process.end()
 
     def wait_until_ready(self, sources: Mapping[str, bytes]) -> None:
         """Wait until a new process answers, and send it the frozen sources. Raises PluginError."""
@@ -140,6 +157,11 @@ class ProcessConnection(PluginConnection):
         self.created.add(remote.number)
         return found
 
+    def forget_plugins(self, numbers: Sequence[int]) -> None:
+        """Drop what is known about strategies and plugins that the process has released."""
+        self.created.difference_update(numbers)
+        self._habits = {role: members for role, members in self._habits.items() if role[0] not in numbers}
+
     def forget(self) -> None:
         """Drop the views and groups of a call that ended."""
         self._objects.clear()
@@ -151,6 +173,7 @@ class ProcessConnection(PluginConnection):
         return max(self._time_left(), 0.0) + GRACE_SECONDS
 
     def write(self, message: bytes) -> None:
+        self._is_busy = True
         self._messages.send(message, max(self._time_left(), 0.001))
 
     def call(self, target: int, name: str, arguments: Sequence[Any], result: Any) -> Any:
@@ -175,6 +198,7 @@ class ProcessConnection(PluginConnection):
             raise InvalidMessage(
                 f"sent a result of {error.size:,} bytes, wanted: at most {LARGEST_MESSAGE:,}"
             ) from None
+        self._is_busy = False
         if message is None:
             raise EOFError
         return message
