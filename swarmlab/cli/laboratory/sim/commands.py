@@ -1,6 +1,8 @@
 """`sim run`: simulates a cluster with a scenario or a workload."""
 
 import argparse
+import atexit
+import gc
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -35,6 +37,7 @@ def run(options: argparse.Namespace) -> int:
         if text := getattr(options, flag):
             setattr(options, flag, fill_seed(text, options.seed or 0))
     _check_flags(options)
+    _prepare_debugging(options)
     from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
     from swarmlab.laboratory.experiment.run_host import check_move_settings
     from swarmlab.laboratory.traces.notes import ABOUT_MOVES
@@ -83,6 +86,19 @@ def run(options: argparse.Namespace) -> int:
         print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)
         return Exit.INTERRUPTED
     return Exit.OK
+
+
+def _prepare_debugging(options: argparse.Namespace) -> None:
+    """Turn on --debug under a debugger, unless the user has set a limit, which only a plugin process can keep."""
+    from swarmlab.plugin.hosting.processes.debuggers import is_debugged
+    from swarmlab.plugin.hosting.processes.process_exit import close_files_at_exit
+
+    limits = options.decision_timeout, options.run_timeout, options.memory_limit
+    if is_debugged() and limits == (None, None, None):
+        options.debug = True
+    if options.debug:
+        close_files_at_exit()
+        atexit.register(gc.unfreeze)  # `main` ends with a freeze, which would keep the plugins' files open.
 
 
 def _check_flags(options: argparse.Namespace) -> None:

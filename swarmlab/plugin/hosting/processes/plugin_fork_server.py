@@ -39,7 +39,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     members_of,
     types_of,
 )
-from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS, flush_files, skip_library_teardown
+from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS, flush_files
 from swarmlab.plugin.hosting.processes.shared_libraries import import_libraries
 
 #: Most seconds for the imports of libraries, as for the loading of a plugin.
@@ -50,7 +50,6 @@ def main() -> None:
     """Fork plugin servers until the laboratory ends."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # It is for plugin servers.
     _prepare_forks()
-    skip_library_teardown()
     flush_files()  # Each fork would write the buffers again.
     gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
     gc.set_threshold(20_000, 10, 10)

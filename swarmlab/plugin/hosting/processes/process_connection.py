@@ -148,13 +148,18 @@ class ProcessConnection(PluginConnection):
 
     def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
         """Create the strategy or plugin in the process. Return the same as `PluginProcess.create`."""
-        found = ("", "", 0)
         if remote.parameters is None:
-            self.call(SERVER, "load_plugin", (remote.number, remote.spec, remote.source), LoadedPlugin)
-        else:
-            arguments = (remote.number, remote.spec, remote.source, remote.parameters)
-            found = self.call(SERVER, "create_strategy", arguments, tuple[str, str, int])
+            self.load_plugin(remote.number, remote.spec, remote.source)
+            return "", "", 0
+        arguments = (remote.number, remote.spec, remote.source, remote.parameters)
+        found: tuple[str, str, int] = self.call(SERVER, "create_strategy", arguments, tuple[str, str, int])
         self.created.add(remote.number)
+        return found
+
+    def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
+        """Load a plugin in the process, from its present file if `source` is empty."""
+        found: LoadedPlugin = self.call(SERVER, "load_plugin", (number, spec, source), LoadedPlugin)
+        self.created.add(number)
         return found
 
     def forget_plugins(self, numbers: Sequence[int]) -> None:

@@ -9,18 +9,15 @@ import gc
 import io
 import signal
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import cache
+from types import ModuleType
 from typing import NoReturn
 
-from swarmlab.plugin.hosting.processes.shared_libraries import DEPENDENCIES, SHARED_LIBRARIES
+from swarmlab.plugin.hosting.file_import import forget_imports
 
 #: Time for the threads, exit handlers and finalizers of plugins.
 EXIT_SECONDS = 5.0
-#: Packages whose modules have nothing to finalize.
-_INERT_PACKAGES = frozenset(("swarmlab", "msgspec", "pluggy", *SHARED_LIBRARIES, *DEPENDENCIES))
-#: Python clears this module after it has collected those of the plugins.
-_last_files: list[io.IOBase] = []
 
 
 class ManagerEnded(SystemExit):
@@ -68,19 +65,39 @@ def collect_garbage() -> None:
 @cache
 def close_files_at_exit() -> None:
     """Let Python's exit close files last. Call it before plugins register their exit handlers."""
-    atexit.register(lambda: _last_files.extend(flush_files()))
+    atexit.register(_hold_files)
 
 
-def skip_library_teardown() -> None:
-    """Let the forks of this process exit without freeing the libraries, for which they would copy all its memory.
+def _hold_files() -> None:
+    """Python next collects all unused modules, and then clears the others, the newest first. Add such a module."""
+    forget_imports()
+    module = sys.modules["_swarmlab_files"] = ModuleType("_swarmlab_files")
+    vars(module)["files"] = _OpenFiles(flush_files())
+    vars(sys)[module.__name__] = module
 
-    Call it before `gc.freeze`.
-    """
-    kept: list[object] = []
-    kept.append(kept)  # A frozen cycle is never freed.
 
-    def hide_modules() -> None:
-        names = [name for name in list(sys.modules) if name.partition(".")[0] in _INERT_PACKAGES]
-        kept.extend(sys.modules.pop(name) for name in names if name != __name__)
+class _OpenFiles:
+    """Closes files when it is freed, even those that a thread or a library still refers to."""
 
-    atexit.register(hide_modules)
+    def __init__(self, files: list[io.IOBase]) -> None:
+        self._files = sorted(filter(_is_output_file, files), key=_find_depth)
+
+    def __del__(self) -> None:
+        with ExitStack() as stack:  # It goes on after an error, which Python then prints.
+            for file in reversed(self._files):
+                stack.callback(file.close)
+
+
+def _is_output_file(file: io.IOBase) -> bool:
+    with suppress(Exception):  # It is closed, or has no descriptor.
+        return file.writable() and file.fileno() not in (1, 2)
+    return False
+
+
+def _find_depth(file: io.IOBase) -> int:
+    """Return its place among the layers of a file: text, compressor, buffer, descriptor."""
+    if isinstance(file, io.TextIOBase):
+        return 0
+    if isinstance(file, io.FileIO):
+        return 3
+    return 2 if isinstance(file, io.BufferedWriter | io.BufferedRandom) else 1

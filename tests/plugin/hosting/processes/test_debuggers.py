@@ -1,0 +1,67 @@
+"""Debuggers and coverage.py reach a plugin in `sim run`, and stay out of plugin processes."""
+
+import subprocess
+import sys
+import time
+from contextlib import closing, contextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, PluginProcess
+
+pytestmark = pytest.mark.slow
+
+PLUGIN = """from swarmlab.plugin import hookimpl
+@hookimpl
+def swarmlab_score(node):
+    if node.free_cpus > 99:
+        return 0
+    return node.free_cpus
+"""
+SIM = "-m swarmlab sim run --plugin ./mine.py --cluster 2x7cpu/8GiB --workload poisson:tasks=1,cpu=1,memory=1GiB"
+
+
+def run(folder, words, typed="", plugin=PLUGIN):
+    (folder / "mine.py").write_text(plugin)
+    done = subprocess.run(
+        [sys.executable, *words.split()], cwd=folder, input=typed, capture_output=True, text=True, check=False
+    )
+    return done.stdout + done.stderr
+
+
+def test_pdb_needs_no_flag_but_lifts_no_limit(tmp_path):
+    plugin, typed = PLUGIN.replace("    if", "    breakpoint()\n    if"), "continue\np 'free', node.free_cpus\nquit\n"
+    assert "('free', 7.0)" in run(tmp_path, f"-m pdb {SIM}", typed, plugin)
+    assert "They work in: swarmlab sim run --plugin ./mine.py" in run(tmp_path, f"-m pdb {SIM} --run-timeout 1m", "c\n")
+
+
+def test_pdb_in_a_plugin_process_names_the_command(tmp_path):
+    plugin = PLUGIN.replace("    if", "    import pdb; pdb.set_trace()\n    if")
+    assert "`swarmlab sim run --debug` has a debugger" in run(tmp_path, SIM, plugin=plugin)
+
+
+def test_coverage_reports_the_missed_line(tmp_path):
+    run(tmp_path, f"-m coverage run --source=. {SIM} --debug")
+    assert "mine.py 6 1 83% 5 " in " ".join(run(tmp_path, "-m coverage report -m").split())
+
+
+@pytest.mark.parametrize(("debugger", "warnings"), [(None, 0), ("attached", 1)])
+def test_pydevd_stays_out_of_a_plugin_process(debugger, warnings, tmp_path, monkeypatch, caplog):
+    steps = []
+
+    @contextmanager
+    def skip():
+        steps.append("off")
+        yield
+        steps.append("on")
+
+    pydevd = SimpleNamespace(get_global_debugger=lambda: debugger, skip_subprocess_arg_patch=skip)
+    monkeypatch.setitem(sys.modules, "pydevd", pydevd)
+    (file := tmp_path / "mine.py").write_text(PLUGIN)
+    process = PluginProcess(time.monotonic_ns, lambda socket: steps.append("start") or PLUGIN_SERVER.start(socket))
+    with closing(process):
+        process.load_plugin(str(file))
+        process.load_plugin(str(file))
+    assert steps == ["off", "start", "on"]
+    assert caplog.text.count(f"swarmlab sim run --plugin {file}") == warnings
