@@ -332,6 +332,8 @@ def forget_shared_modules() -> None:
 
 def forget_imports() -> None:
     """Drop all references to the loaded files, except those in `sys.modules`."""
+    for load in _IMPORTS.values():
+        load.share_only(())
     _IMPORTS.clear()
     forget_shared_modules()
 
@@ -341,7 +343,8 @@ def save_imports() -> Callable[[], None]:
     imports, modules = dict(_IMPORTS), _list_registered()
 
     def restore() -> None:
-        forget_imports()
+        forget_shared_modules()
+        _IMPORTS.clear()
         _IMPORTS.update(imports)
         for name in _list_registered():
             del sys.modules[name]
