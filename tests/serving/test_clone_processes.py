@@ -35,7 +35,8 @@ def _without_garbage_collection():
     gc.set_threshold(*thresholds)
 
 
-async def test_no_request_leaves_a_plugin_process(tmp_path):
+async def test_no_request_leaves_a_plugin_process(tmp_path, monkeypatch):
+    monkeypatch.setattr("swarmlab.plugin.hosting.processes.plugin_process._COPY_SECONDS", None)  # For a busy machine.
     file, socket = tmp_path / "mine.py", tmp_path / "s.sock"
     file.write_text(STRATEGY)
     config = EmbeddedConfig(workers=1, executor="sim", socket=socket, strategy=str(file))

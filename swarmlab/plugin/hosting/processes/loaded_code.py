@@ -14,7 +14,7 @@ from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.file_import import FileImport, is_loaded_file, save_imports
 from swarmlab.plugin.hosting.formulas import FormulaTracer
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.processes.process_exit import collect_garbage
+from swarmlab.plugin.hosting.processes.process_exit import collect_garbage, flush_files
 
 _log = logging.getLogger(__name__)
 
@@ -96,6 +96,7 @@ class LoadedCode:
         self._before: _BeforeReload | None = None
 
     def begin_reload(self) -> None:
+        flush_files()  # The new code may open the same ones.
         self._before = _BeforeReload(dict(self.classes), set(self.origins), save_imports())
 
     def end_reload(self, has_succeeded: bool) -> tuple[int, ...]:
