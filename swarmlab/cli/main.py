@@ -164,11 +164,14 @@ def _add_kube_flag(error: Exception, context: str | None) -> None:
 
 
 def _print_cause(error: BaseException) -> None:
-    """Print the traceback of the first exception that led to this one."""
+    """Print the traceback of the first exception that led to this one. Quitting pdb counts as Ctrl-C."""
     import traceback
+    from bdb import BdbQuit
 
     while error.__cause__ is not None:
         error = error.__cause__
+    if isinstance(error, BdbQuit):
+        raise KeyboardInterrupt
     traceback.print_exception(error)
 
 

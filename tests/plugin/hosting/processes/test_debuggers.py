@@ -36,9 +36,10 @@ def test_pdb_needs_no_flag_but_lifts_no_limit(tmp_path):
     assert "They work in: swarmlab sim run --plugin ./mine.py" in run(tmp_path, f"-m pdb {SIM} --run-timeout 1m", "c\n")
 
 
-def test_pdb_in_a_plugin_process_names_the_command(tmp_path):
+def test_pdb_in_a_plugin_process_names_a_command_that_works(tmp_path):
     plugin = PLUGIN.replace("    if", "    import pdb; pdb.set_trace()\n    if")
     assert "`swarmlab sim run --debug` has a debugger" in run(tmp_path, SIM, plugin=plugin)
+    assert run(tmp_path, f"{SIM} --debug", "quit\ny\n", plugin).endswith("interrupted\n")
 
 
 def test_coverage_reports_the_missed_line(tmp_path):
