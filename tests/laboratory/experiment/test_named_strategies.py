@@ -122,9 +122,26 @@ def test_only_code_in_use_turns_off_the_cache(package: Path) -> None:
 
 
 @pytest.mark.slow
-def test_plugin_trace_of_built_in_code_obeys_the_label() -> None:
+@pytest.mark.parametrize("flag", ["--scenario", "--workload"])
+def test_plugin_trace_of_built_in_code_obeys_the_label(flag: str) -> None:
     Path("day.yml").write_text(f"{NODES}services: {SERVICE}")
-    assert main(["plugin", "trace", "spread", "--scenario", "day.yml"]) == 0
+    assert main(["plugin", "trace", "spread", flag, "day.yml"]) == 0
+
+
+@pytest.mark.slow
+def test_plugin_trace_of_own_code_needs_no_search_for_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("swarmlab.laboratory.experiment.fixed_inputs.read_inputs", None)
+    Path("day.yml").write_text(f"{NODES}services: {SERVICE}")
+    Path("mine.py").write_text(PACKAGE.replace("snug", "mine"))
+    assert main(["plugin", "trace", "./mine.py", "--scenario", "day.yml"]) == 0
+
+
+@pytest.mark.slow
+def test_own_code_is_imported_once() -> None:
+    count = "with open('imports', 'a') as file:\n    file.write('x')\n"
+    Path("mine.py").write_text(count + PACKAGE.replace("snug", "mine").replace("-node", "node"))
+    result = simulate(on_stack("snug", "./mine.py"))
+    assert (round(result.metrics["nodes_used"]), Path("imports").read_text()) == (1, "x")
 
 
 def test_an_earlier_version_loads_them_only_beside_own_code() -> None:

@@ -53,3 +53,10 @@ def test_a_function_with_shortcuts_has_no_note(command):
 def test_fast_hooks_have_no_note(limit, monkeypatch):
     monkeypatch.setattr(slow_hooks, limit, 1e6)
     assert not list_notes(PLUGIN)
+
+
+def test_only_filters_and_scores_are_timed(monkeypatch):
+    timed = set()
+    monkeypatch.setattr(slow_hooks.SlowHooks, "call", lambda _, __, hook, work: timed.add(hook) or work())
+    list_notes(f"{PLUGIN}@hookimpl\ndef swarmlab_affinity(service):\n    return []\n")
+    assert timed == {"swarmlab_score"}

@@ -126,6 +126,13 @@ def test_an_exception_of_other_code_has_none():
     assert format_traceback(raised.value) == format_traceback(KeyError()) == ""
 
 
+def test_an_error_without_frames_of_the_author_has_no_cause():
+    caller = Host.load("spread").caller
+    caller.call([].pop, "mine", "swarmlab_score", None)
+    [fault] = caller.pop_faults()
+    assert fault.__cause__ is None
+
+
 def test_a_live_host_reports_each_traceback_once():
     def is_reported(host, depth, service):
         host.caller.call(lambda: descend(depth), "mine", "swarmlab_score", None, scope=service)
