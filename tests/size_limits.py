@@ -27,7 +27,7 @@ SHORTCUTS = {
     f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
     f"{_HOSTING}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
     f"{_HOSTING}.stepwise": {"LEAST_AHEAD": (2,)},
-    f"{_SCHEDULER}.backlog": {"LEAST_BACKLOG": (1, 2)},
+    f"{_SCHEDULER}.backlog": {"LEAST_BACKLOG": (1, 2), "FEW_ENTRIES": (0, 1)},
     f"{_SCHEDULER}.branches": {"LIMIT": (1, 5)},
     f"{_SCHEDULER}.columns.devices": {"FEW": (0, 1)},
     f"{_SCHEDULER}.columns.node_columns": {"MAX_CACHED": (1, 2)},

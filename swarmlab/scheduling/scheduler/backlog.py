@@ -7,11 +7,14 @@ again would take most of the run.
 gets only the entries that are new or whose shape has room, as far as `PlanShortcuts` allows it; see `room`.
 """
 
-from bisect import bisect_left, insort
+from array import array
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import pairwise
 from operator import attrgetter
 from typing import NamedTuple
+
+import numpy as np
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
@@ -19,11 +22,13 @@ from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.scheduling.facts.task_states import age_key
 from swarmlab.scheduling.scheduler.columns.demand import Key, group_key, job_of, to_group
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
-from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch, group_tasks, to_batches
-from swarmlab.scheduling.scheduler.room import ShapeRefusals, TaskShape, shape_of
+from swarmlab.scheduling.scheduler.pending_tasks import TaskBatch, group_tasks, name_batch, to_batches
+from swarmlab.scheduling.scheduler.room import ShapeRefusals, TaskShape, find_small_enough, shape_of
 
 #: With fewer tasks that a round has left pending, a backlog takes more time than it saves.
 LEAST_BACKLOG = 10
+#: Up to so many entries, it is faster to check the shape of each than to compare all sizes at once.
+FEW_ENTRIES = 30
 _FIRST = attrgetter("first")
 
 
@@ -40,15 +45,22 @@ class BacklogEntry(NamedTuple):
 
 
 class Backlog:
-    """Cache of the pending tasks that may go to any node. It compares them in each round, so it needs no commits."""
+    """Cache of the pending tasks that may go to any node."""
 
     def __init__(self) -> None:
+        self._reset()
+
+    def _reset(self) -> None:
         self._tasks: dict[api.TaskId, api.Task] = {}
-        #: {task: key of its entry}, which is the name of its job or the key of its group; and the reverse.
+        #: The tasks that have changed since the last round, and the pending ones that it does not have.
+        self._unknown: set[api.TaskId] = set()
+        #: {task: key of its entry}, which is the name of its job or the key of its group. Then the reverse, by age.
         self._keys: dict[api.TaskId, str | Key] = {}
-        self._members: dict[str | Key, dict[api.TaskId, api.Task]] = {}
+        self._members: dict[str | Key, tuple[list[api.Task], list[api.TaskId]]] = {}
         self._entries: dict[str | Key, BacklogEntry] = {}
         self._order: list[BacklogEntry] = []
+        #: The least nano-CPUs and bytes of a task of each of them; -1 if it is offered whatever its size.
+        self._cpus, self._memory = array("q"), array("q")
         #: {key of an entry without a job: the service that it was made with, if it has one}
         self._services: dict[Key, api.Service | None] = {}
         #: Keys of the entries that are outdated, that have no shape, and that have several batches.
@@ -56,23 +68,41 @@ class Backlog:
         self._shapeless: set[str | Key] = set()
         self._mixed: set[str | Key] = set()
 
-    def keep(self, pending: Mapping[api.TaskId, api.Task]) -> list[api.TaskId]:
-        """Drop the tasks that have changed or are not pending. Return the pending tasks that it does not have then."""
-        stored, current = self._tasks, pending.get
-        for name in [name for name, task in stored.items() if current(name) is not task]:
+    def on_commit(self, changes: Iterable[api.Change]) -> None:
+        """Note the tasks that have changed."""
+        if self._tasks:
+            self._unknown.update([change.object.id for change in changes if type(change.object) is api.Task])
+
+    def clear(self) -> None:
+        """Forget all tasks, for a round that does without them."""
+        if self._members:
+            self._reset()
+
+    def keep(self, pending: Mapping[api.TaskId, api.Task]) -> set[api.TaskId] | None:
+        """Drop the tasks that have changed. Return all tasks that a round has to read; None: all pending ones."""
+        if not self._tasks:
+            self._unknown = set(pending)
+            return None
+        unknown, self._unknown = self._unknown, {name for name in self._unknown if name in pending}
+        for name in filter(self._tasks.__contains__, unknown):
             key = self._keys.pop(name)
-            del stored[name], self._members[key][name]
+            tasks, names = self._members[key]
+            place = bisect_left(tasks, age_key(self._tasks.pop(name)), key=age_key)
+            del tasks[place], names[place]
             self._outdated.add(key)
-        return [name for name in pending if name not in stored] if len(stored) < len(pending) else []
+        return unknown
 
     def add(self, batches: Iterable[TaskBatch], snapshot: Snapshot) -> None:
         """Add tasks, and update the entries."""
         for batch in batches:
             key = job_of(batch.tasks[0]) or group_key(batch.tasks[0])
-            tasks = dict(zip(batch.names, batch.tasks, strict=True))
-            self._tasks |= tasks
-            self._keys |= dict.fromkeys(tasks, key)
-            self._members.setdefault(key, {}).update(tasks)
+            tasks, names = self._members.setdefault(key, ([], []))
+            for task in batch.tasks:
+                place = bisect_left(tasks, age_key(task), key=age_key)
+                tasks.insert(place, task)
+                names.insert(place, task.id)
+                self._tasks[task.id], self._keys[task.id] = task, key
+            self._unknown.difference_update(batch.names)
             self._outdated.add(key)
         self._outdated.update(key for key, old in self._services.items() if old and snapshot.service(old.id) is not old)
         while self._outdated:
@@ -80,13 +110,14 @@ class Backlog:
 
     def _update(self, key: str | Key, snapshot: Snapshot) -> None:
         if (old := self._entries.pop(key, None)) is not None:
-            del self._order[bisect_left(self._order, old.first, key=_FIRST)]
+            place = bisect_left(self._order, old.first, key=_FIRST)
+            del self._order[place], self._cpus[place], self._memory[place]
             self._shapeless.discard(key)
             self._mixed.discard(key)
-        tasks = self._members[key]
+        tasks, names = self._members[key]
         if not isinstance(key, str) and key[0] and snapshot.service(key[0]) is None:
             while tasks:
-                name, _ = tasks.popitem()
+                name = tasks.pop().id
                 del self._tasks[name], self._keys[name]
         if not tasks:
             del self._members[key]
@@ -94,10 +125,10 @@ class Backlog:
                 del self._services[key]
             return
         if isinstance(key, str):
-            service, batches = None, to_batches(group_tasks([tasks[name] for name in sorted(tasks)]))
+            service, batches = None, to_batches(group_tasks(sorted(tasks, key=attrgetter("id"))))
         else:
             service = self._services[key] = snapshot.service(key[0]) if key[0] else None
-            batches = to_batches({key: sorted(tasks.values(), key=age_key)})
+            batches = [TaskBatch(name_batch(key, tasks[0]), tuple(tasks), tuple(names))]
         groups = [to_group(batch.id, batch.tasks[0], service, len(batch.tasks)) for batch in batches]
         entry = self._entries[key] = BacklogEntry(
             batches,
@@ -106,32 +137,46 @@ class Backlog:
             last=(-groups[0].priority, *age_key(batches[-1].tasks[0])),
             is_new=not all(batch.tasks[-1].status.err for batch in batches),
         )
-        insort(self._order, entry, key=_FIRST)
+        place, shape = bisect_left(self._order, entry.first, key=_FIRST), None if entry.is_new else entry.shape
+        self._order.insert(place, entry)
+        self._cpus.insert(place, shape.least_cpus if shape else -1)
+        self._memory.insert(place, shape.least_memory if shape else -1)
         if entry.shape is None:
             self._shapeless.add(key)
         if len(batches) > 1:
             self._mixed.add(key)
 
-    def offer(self, shortcuts: PlanShortcuts, table: Callable[[], BranchNodeTable]) -> Iterator[list[TaskBatch]]:
+    def offer(self, shortcuts: PlanShortcuts | None, table: Callable[[], BranchNodeTable]) -> Iterator[list[TaskBatch]]:
         """Yield the batches of each plan. Together, these plans place what one plan for all batches would.
 
         `table` returns the nodes after the plans so far.
         """
-        refusals = ShapeRefusals(table(), is_stateless=shortcuts.is_stateless)
-        if self._shapeless or (self._services and not shortcuts.spares_scorers):
+        if shortcuts is None or self._shapeless or (self._services and not shortcuts.spares_scorers):
             yield _batches_of(self._order)
-        elif not self._can_split(shortcuts):
+            return
+        refusals = ShapeRefusals(table(), is_stateless=shortcuts.is_stateless)
+        if not self._can_split(shortcuts):
             has_room = not all(entry.shape and refusals[entry.shape] for entry in self._order)
             yield _batches_of(entry for entry in self._order if has_room or entry.is_new)
         else:
             offered: list[TaskBatch] = []
-            for batches, shape, _, _, is_new in self._order:
+            places = self._find_promising(0, table())
+            while (place := next(places, None)) is not None:
+                batches, shape, _, _, is_new = self._order[place]
                 if is_new:
                     offered += batches
                 elif not (shape and refusals[shape]):
                     yield [*offered, *batches]
                     offered, refusals = [], ShapeRefusals(table(), is_stateless=shortcuts.is_stateless)
+                    places = self._find_promising(place + 1, table())
             yield offered
+
+    def _find_promising(self, first: int, table: BranchNodeTable) -> Iterator[int]:
+        """Return the places of the entries from `first` on, without most of those that are too large for each node."""
+        if len(self._order) - first <= FEW_ENTRIES:
+            return iter(range(first, len(self._order)))
+        fits = find_small_enough(np.array(self._cpus)[first:], np.array(self._memory)[first:], table)
+        return iter(first + np.flatnonzero(fits))
 
     def _can_split(self, shortcuts: PlanShortcuts) -> bool:
         """Return whether the entries can be planned one by one."""

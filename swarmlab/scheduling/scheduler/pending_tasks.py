@@ -7,7 +7,7 @@ Only `group_tasks` is tuned for speed; its docstring has the plain code that it 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from itertools import filterfalse
 from operator import itemgetter
 from typing import NamedTuple
@@ -117,16 +117,16 @@ class PendingTasks:
         """Return the number of tasks that were pending after the last round, or a few more."""
         return len(self._codes)
 
-    def for_round(self, only: Iterable[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> "RoundTasks":
+    def for_round(self, only: Collection[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> "RoundTasks":
         """Return the tasks of a round, or `only` these. Drop those whose service `snapshot` lacks."""
-        for task_id in [*filterfalse(self.tasks.__contains__, self._codes)]:
-            del self._codes[task_id]
+        for task_id in [*filterfalse(self.tasks.__contains__, self._codes if only is None else only)]:
+            self._codes.pop(task_id, None)
         unassigned: list[api.Task] = []
         preassigned: list[api.Task] = []
         moving: list[api.Task] = []
         ending: list[api.Task] = []
         successors: set[api.TaskId] = set()
-        for task_id in sorted(self.tasks if only is None else only):
+        for task_id in sorted(self.tasks if only is None else filter(self.tasks.__contains__, only)):
             task = self.tasks[task_id]
             labels = task.annotations.labels
             if labels and OBSERVED in labels and not self._with_observed:
@@ -168,11 +168,16 @@ class RoundTasks(NamedTuple):
     successors: set[api.TaskId]
 
 
+def name_batch(key: Key, oldest: api.Task) -> str:
+    """Return the id of the batch of a group."""
+    return group_id(key[0], key[1]) if key[1] != NO_VERSION else f"one-off:{oldest.id}"
+
+
 def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
     """Return the groups as batches, the one with the oldest task first. Their tasks are sorted by age."""
     aged_batches = []
-    for (service, version, _), tasks in groups.items():
-        name = group_id(service, version) if version != NO_VERSION else f"one-off:{tasks[0].id}"
+    for key, tasks in groups.items():
+        name = name_batch(key, tasks[0])
         aged_batches.append((age_key(tasks[0]), TaskBatch(name, tuple(tasks), tuple([task.id for task in tasks]))))
     aged_batches.sort(key=itemgetter(0))  # The key has the id of a task, so no two are equal.
     return [batch for _, batch in aged_batches]

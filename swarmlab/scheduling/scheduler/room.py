@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
-from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group, Ints
+from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Flags, Group, Ints
 from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes, to_group
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.filters import resource_capacity
@@ -98,6 +98,18 @@ class ShapeRefusals(dict[TaskShape, bool]):
         needs_own_nodes = all(group.max_replicas == 1 for group in groups)
         nodes = np.count_nonzero(sum(capacities))
         return bool(min(spare) < 0 or (needs_own_nodes and nodes < sum(group.count for group in groups)))
+
+
+def find_small_enough(cpus: Ints, memory: Ints, table: BranchNodeTable) -> Flags:
+    """Return for each size whether a node has as many free CPUs and bytes. The size -1 needs no node."""
+    free_cpus, free_memory = (np.maximum(free[table.ready], 0) for free in (table.cpu_free, table.memory_free))
+    fits = cpus < 0
+    while len(free_cpus):  # Few nodes have more memory than all those with more CPUs.
+        most = free_cpus.argmax()
+        fits |= (cpus <= free_cpus[most]) & (memory <= free_memory[most])
+        larger = free_memory > free_memory[most]
+        free_cpus, free_memory = free_cpus[larger], free_memory[larger]
+    return fits
 
 
 def _most(free: Ints) -> int:

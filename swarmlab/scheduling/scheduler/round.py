@@ -77,17 +77,20 @@ class SchedulingRound:
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
         """Return the tasks, and the backlog if that has further ones. Successors are ordered among all tasks."""
         host, snapshot = self._host, self.changes.view.snapshot
-        if backlog and pending.count_refused() >= LEAST_BACKLOG and not host.hooks.gangs and host.shortcuts:
+        is_long = pending.count_refused() >= LEAST_BACKLOG
+        if backlog and is_long and not host.hooks.gangs and (host.shortcuts or not snapshot.count(api.Service)):
             tasks = pending.for_round(backlog.keep(pending.tasks), snapshot)
             if not tasks.successors:
                 return tasks, backlog
+        if backlog:
+            backlog.clear()
         return pending.for_round(snapshot=snapshot), None
 
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
-        if not (step.stage is Stage.NEW and backlog and (shortcuts := self._host.shortcuts)):
+        if not (step.stage is Stage.NEW and backlog):
             return placer.plan(step)
         backlog.add(step.batches, self.changes.view.snapshot)
-        offers = backlog.offer(shortcuts, lambda: self.changes.view.table)
+        offers = backlog.offer(self._host.shortcuts, lambda: self.changes.view.table)
         return [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
 
     def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
@@ -108,7 +111,9 @@ class SchedulingRound:
     def _apply(self, outcome: RefusalOutcome, pending: PendingTasks, steps: StepQueue, claims: Claims) -> None:
         match outcome:
             case StaysPending():
-                pending.set_codes(outcome.list_codes())
+                is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
+                news = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
+                pending.set_codes(news.list_codes())
                 self.changes.leave_pending(outcome)
             case Claim():
                 claims.add(outcome)

@@ -304,12 +304,17 @@ class RoundChanges:
                     discrete_resource_spec=api.DiscreteGenericResource(families[family][row], depth)
                 )
 
+    def list_unexplained(self, tasks: Sequence[api.Task]) -> Sequence[api.Task]:
+        """Return the pending tasks that do not keep an earlier reason. If the youngest has one, all have one."""
+        if self._history is not None or tasks[0].node_id:
+            return tasks
+        return () if tasks[-1].status.err else [task for task in tasks if not task.status.err]
+
     def leave_pending(self, pending: StaysPending) -> None:
         """Store the reasons of pending tasks. A task that has its reason is not written."""
         group, tasks, reasons, found, strategy, code = pending
-        keeps_reason = self._history is None and not tasks[0].node_id
-        if keeps_reason and tasks[-1].status.err:
-            return  # If the youngest task has a reason, all have one.
+        if not (unexplained := self.list_unexplained(tasks)):
+            return
         if self._history is not None:
             refused = self.view.refusals(group)
             rows = refused_rows(refused)
@@ -328,9 +333,8 @@ class RoundChanges:
         errors = [(str(reason), api.PendingCause(code or reason.code, filters)) for reason in reasons]
         changed = [
             (task, text, cause)
-            for task, (text, cause) in zip(tasks, cycle(errors))
-            if (task.status.err != text or ((code or is_excluded(task)) and task.status.cause != cause))
-            and not (keeps_reason and task.status.err)
+            for task, (text, cause) in zip(unexplained, cycle(errors))
+            if task.status.err != text or ((code or is_excluded(task)) and task.status.cause != cause)
         ]
         for task, text, cause in changed:
             status = replace(task.status, timestamp=self._now, err=text, cause=cause)

@@ -329,6 +329,8 @@ class Scheduler:
             self._on_other_plugins(self._view, now)
         if self._queue is not None:
             self._queue.index.apply_commit(view, changes, now)
+        if self._backlog is not None:
+            self._backlog.on_commit(changes)
         effects: list[Effect] = []
         #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
         assigned: list[api.Task] = []

@@ -243,9 +243,9 @@ def test_the_backlog_keeps_a_long_queue_until_its_service_is_gone(has_shortcuts)
     web, backlog = a_service("web", cpus=9), Backlog()
     harness = SchedulerHarness([N1, web], tasks_of(web, LEAST_BACKLOG), lead=False)
     pending = PendingTasks(harness.view.tasks())
-    for unknown in (LEAST_BACKLOG, 0):
+    for unknown in (None, set()):
         decide(harness, pending, backlog)
-        assert len(backlog.keep(pending.tasks)) == unknown
+        assert backlog.keep(pending.tasks) == unknown
     harness.create(a_node("large", cpus=9))
     harness.host.real_time = not has_shortcuts
     assert len(decide(harness, pending, backlog).changes.placed) == 1
