@@ -32,18 +32,26 @@ def scrape_interval(end: api.Duration) -> api.Duration:
     return api.Duration(min(max(MIN_INTERVAL, end // SCRAPES), MAX_INTERVAL))
 
 
-def scrape(cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL) -> SampleTimer:
-    """Scrape all machines into `history` at intervals of `every`. Return the timer, to finish it after the run."""
+def scrape(
+    cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL, longest: float = 0
+) -> SampleTimer:
+    """Scrape all machines into `history` at intervals of `every`. Return the timer, to finish it after the run.
+
+    If the run outlasts `SCRAPES` intervals, they grow with it, up to `longest`.
+    """
 
     def scrape_once(at: api.Instant) -> None:
         for instance, snapshot in snapshots():
             # The meter names its arm as that of a live cluster. `ArmRecorder` has the arms of simulated runs.
             own = {name: values for name, values in snapshot.items() if not name.startswith(ARM_PREFIX)}
             history.add_snapshot(at / api.SECOND, own, instance=instance)
+        if at - cluster.events.start > (SCRAPES + 1) * timer.every:
+            timer.every = api.Duration(int(max(every, min(4 * timer.every, longest))))
 
     snapshots = _scrape_targets(cluster)
+    timer = SampleTimer(cluster, every, scrape_once)
     scrape_once(cluster.events.now)
-    return SampleTimer(cluster, every, scrape_once)
+    return timer
 
 
 def _scrape_targets(cluster: CommittingCluster) -> Callable[[], Iterable[tuple[str, MetricsSnapshot]]]:

@@ -5,6 +5,7 @@ resources of one machine. Metrics and samples read all three as an `ObservedClus
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Protocol
 
 from swarmlab import api
@@ -65,18 +66,24 @@ class SampleTimer:
         self._cluster, self._on_sample = cluster, on_sample
         self._due = api.after(cluster.events.now, every)
         self._is_finished = False
-        cluster.call_at(self._due, self._on_due)
+        cluster.call_at(self._due, partial(self._on_due, self._due))
 
     def finish(self) -> None:
         """Make the calls that are left until now, and no later ones."""
+        self.catch_up()
         self._is_finished = True
-        while self._due <= self._cluster.events.now:
+
+    def catch_up(self) -> None:
+        """Make the calls that are due until now."""
+        while not self._is_finished and self._due <= self._cluster.events.now:
             self._sample()
 
-    def _on_due(self) -> None:
-        if not self._is_finished:
+    def _on_due(self, due: api.Instant) -> None:
+        if self._is_finished:
+            return
+        if due == self._due:  # Otherwise `catch_up` has made the call.
             self._sample()
-            self._cluster.call_at(self._due, self._on_due)
+        self._cluster.call_at(self._due, partial(self._on_due, self._due))
 
     def _sample(self) -> None:
         self._on_sample(self._due)

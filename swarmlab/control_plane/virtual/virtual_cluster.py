@@ -270,6 +270,8 @@ class VirtualCluster(VirtualManager):
 
     def count_waiting(self) -> int:
         """Return the number of tasks that wait for a node."""
+        if not self.view.count(api.Service):  # Then none is excluded from its node, and a long backlog costs no time.
+            return len(self.scheduler.pending_tasks)
         return self.scheduler.count_pending().total()
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:

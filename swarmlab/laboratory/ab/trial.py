@@ -272,16 +272,20 @@ class Trial:
         return {to_metric_name(group): wait for run in self._mean_waits(arm, [seed]) for group, wait in run.items()}
 
     def _list_run_notes(self) -> list[Note]:
-        """Return the notes of each arm's first run. Those of other seeds are similar."""
+        """Return the notes of each arm's first run. Those of other seeds are similar, but a long task may be rare."""
         merged: dict[tuple[int, str], Note] = {}
         for arm in self.plan.arms:
             effective = count_effective(self.outcomes(arm.name).values())
-            for seed, run in list(self.outcomes(arm.name).items())[:1]:
-                for note in run.coded_notes:
-                    if (note.plugin, note.hook) in effective:
-                        continue  # It is idle only at some seeds.
-                    others = merged.get((seed, note.text), note).arms
-                    merged[seed, note.text] = replace(note, seed=seed, arms=(*others, arm.label))
+            own = [(seed, note) for seed, run in self.outcomes(arm.name).items() for note in run.coded_notes]
+            first_seed = next(iter(self.outcomes(arm.name)), None)
+            first_late = next((pair for pair in own if pair[1].code == NoteCode.LATE_TOTALS), None)
+            for seed, note in own:
+                if seed != first_seed and (seed, note) != first_late:
+                    continue
+                if (note.plugin, note.hook) in effective:
+                    continue  # It is idle only at some seeds.
+                others = merged.get((seed, note.text), note).arms
+                merged[seed, note.text] = replace(note, seed=seed, arms=(*others, arm.label))
         notes = []
         for note in merged.values():
             if note.code == NoteCode.MOVE_LIMIT:
@@ -321,7 +325,7 @@ class Trial:
             rules=rules,
             aims=aims,
             candidates=self.plan.pair_count,
-            identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
+            identical=bool(pairs) and all(_has_equal_decisions(*pair) for pair in runs),
             has_horizon=bool(self.plan.setting.horizon),
             waits=list(
                 zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
@@ -423,6 +427,10 @@ class Trial:
 
 def _create_finders(plan: TrialPlan) -> dict[str, DifferenceFinder]:
     return {baseline.name: DifferenceFinder([baseline, *plan.candidates]) for baseline in plan.baselines}
+
+
+def _has_equal_decisions(one: RunResult, other: RunResult) -> bool:
+    return one.log_sha256 == other.log_sha256 and len({one.later_sha256, other.later_sha256} - {""}) <= 1
 
 
 def _require_places(runs: RunPairs) -> None:

@@ -32,14 +32,20 @@ class ArmRecorder:
         #: Returns the used shares of the nodes at an instant. The history has only the means of past periods.
         self.read_shares: Callable[[api.Instant], Mapping[str, tuple[float, float]]] | None = None
         self._samples: dict[float, ArmSample] = {}
+        self._ended: dict[float, ArmSample] = {}
         self._timer = SampleTimer(cluster, every or sample_interval(end), self._sample if every else self._thin_sample)
         self._sample(cluster.events.now)
 
+    def mark_end(self) -> None:
+        """Let the samples end now, unless this is called again."""
+        self._timer.catch_up()
+        now = self._cluster.events.now
+        self._ended = self._samples | {_to_key(now): self._read(now)}
+
     def finish(self) -> dict[float, ArmSample]:
-        """Return {seconds since 1970: sample} once the run has ended. The last one is of its end."""
+        """Return {seconds since 1970: sample} until the last `mark_end`. The last one is of that time."""
         self._timer.finish()
-        self._sample(self._cluster.events.now)
-        return self._samples
+        return self._ended
 
     def _thin_sample(self, at: api.Instant) -> None:
         self._sample(at)
@@ -48,11 +54,17 @@ class ArmRecorder:
             self._timer.every = api.Duration(2 * self._timer.every)
 
     def _sample(self, at: api.Instant) -> None:
+        self._samples[_to_key(at)] = self._read(at)
+
+    def _read(self, at: api.Instant) -> ArmSample:
         cluster = self._cluster
         columns, view = cluster.placement()
         used = (
             self.read_shares(at) if self.read_shares else LatestUsage(cluster.host.usage_history, view, at).node_shares
         )
         loads = NodeLoads(columns, find_unusable_nodes(cluster.current_view()))
-        sample = loads.arm_sample(view, used, waiting=cluster.count_waiting(), moves=cluster.moves)
-        self._samples[round(at / api.SECOND, 3)] = sample  # Prometheus stores milliseconds.
+        return loads.arm_sample(view, used, waiting=cluster.count_waiting(), moves=cluster.moves)
+
+
+def _to_key(at: api.Instant) -> float:
+    return round(at / api.SECOND, 3)  # Prometheus stores milliseconds.

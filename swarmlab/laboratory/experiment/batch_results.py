@@ -1,20 +1,16 @@
 """Adds the results of batch work to those of a run: completion times, jobs, users, and notes about them."""
 
-import math
 from collections import Counter
 from collections.abc import Iterator
 
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
-from swarmlab.api.quantities import format_duration
 from swarmlab.control_plane.virtual.simulation import (
     ObservedCluster,
 )
 from swarmlab.laboratory.experiment.job_metrics import (
-    JOB_METRICS,
     TaskTimes,
     count_waiting,
     job_metrics,
@@ -24,7 +20,6 @@ from swarmlab.laboratory.experiment.job_metrics import (
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, unfinished_metrics
 from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
-from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD
 from swarmlab.laboratory.experiment.run_notes import (
     list_queue_notes,
 )
@@ -38,33 +33,19 @@ from swarmlab.laboratory.traces.trace import (
     amounts,
 )
 
-_USE_JOBS = "; with the transform `| jobs`, a run has each end at its time"
-
 
 def with_batch_results(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster: ObservedCluster) -> RunResult:
-    """Return the result with the metrics of batch work, the notes about them, and the jobs.
-
-    Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
-    """
+    """Return the result with the metrics of batch work, the notes about them, and the jobs."""
     run, progress = result.run, player.progress
     notes = [*list_queue_notes(cluster.host), *to_notes(NoteCode.RUN, cluster.host.failed_observers.values())]
     progress.close_sizes(cluster.elapsed)
     jobs, periods = job_results(trace, progress.times, cluster.elapsed, progress.job_nodes)
-    is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
-    if not is_wanted and progress.unstarted and not trace.jobs:
-        return result
     is_cut = bool(run.horizon) or result.done < 1
-    is_long = not is_cut and not trace.jobs and progress.unstarted > LONG_QUEUE
-    if is_wanted and not is_cut and not is_long:
-        player.run_until_all_start()
     texts = list[str]()
     if waiting := count_waiting(trace, progress.times, cluster.elapsed):
-        has_ended = is_long or result.done < 1 or cluster.elapsed == run.horizon
-        texts += _describe_waiting(trace, waiting, has_ended=has_ended, is_long=is_long)
+        has_ended = result.done < 1 or cluster.elapsed == run.horizon
+        texts += _describe_waiting(trace, waiting, has_ended=has_ended)
     texts += _describe_stops(run, trace, progress.times)
-    if player.longest_delay > REPORT_PERIOD and is_wanted:
-        late = format_duration(api.seconds(math.ceil(player.longest_delay / api.SECOND)))
-        texts.append(f"Ends were noticed up to {late} late while over {LONG_QUEUE:,} tasks waited{_USE_JOBS}")
     result = replace(result, jobs=jobs, periods=periods).with_notes(after=[*notes, *to_notes(NoteCode.METRIC, texts)])
     return _with_metrics(result, trace, progress.times, cluster, is_cut=is_cut)
 
@@ -89,11 +70,11 @@ def _with_metrics(
     return replace(result, metrics=metrics, users=users, classes=classes)
 
 
-def _describe_waiting(trace: Trace, waiting: int, *, has_ended: bool, is_long: bool) -> Iterator[str]:
+def _describe_waiting(trace: Trace, waiting: int, *, has_ended: bool) -> Iterator[str]:
     why = "the run ended" if has_ended else "nothing could start"
     yield (
         f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
-        f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
+        "then, so completion, slowdown, makespan and any cost are too low"
     )
     last_events = {event.machine: event.event for event in trace.events}
     down = list(last_events.values()).count("stop")

@@ -26,12 +26,23 @@ class DecisionLog:
             self._file = gzip.GzipFile("", "wb", 6, self._raw, 0)  # type: ignore[assignment]
         #: {event: number of lines}
         self.counts: dict[str, int] = {}
-        self._is_closed = False
+        #: The lines since `mark_end`; None before its first call.
+        self._later: list[tuple[api.Duration, str, str, Mapping[str, Any]]] | None = None
 
     def __call__(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
-        """Add a line to the log, unless it is closed."""
-        if self._is_closed:
-            return
+        """Add a line to the log."""
+        if self._later is None:
+            self._write(at, component, event, fields)
+        else:
+            self._later.append((at, component, event, fields))
+
+    def mark_end(self) -> None:
+        """End the log here, unless this is called again."""
+        lines, self._later = self._later or [], []
+        for line in lines:
+            self._write(*line)
+
+    def _write(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
         self.counts[event] = self.counts.get(event, 0) + 1
         self.obstacles.on_record(at, event, fields)
         self.proofs.on_record(event, fields)
@@ -45,9 +56,13 @@ class DecisionLog:
         """Hash of the uncompressed lines so far."""
         return self._hash.hexdigest()
 
+    @property
+    def later_sha256(self) -> str:
+        """Hash of the decisions after the end of the log."""
+        return hashlib.sha256(b"".join(encode_log_line(*line) for line in self._later or ())).hexdigest()
+
     def close(self) -> None:
-        """End the log, and close the file."""
-        self._is_closed = True
+        """Close the file."""
         if self._file is not None and self._raw is not None:
             self._file.close()
             self._raw.close()

@@ -66,6 +66,9 @@ class ReasonRecorder:
         self._placements: list[RecordedPlacement] = []
         #: {(owner, error and cause of its pending tasks): nanoseconds}
         self._waits = Counter[tuple[str, str, api.PendingCause | None]]()
+        #: The same since `mark_end`. Then the cluster, the time and the number of placements at that call.
+        self._later_waits = self._waits.copy()
+        self._end, self._ended = (cluster.view, cluster.events.now), 0
 
     def on_commit(self, event: Committed) -> None:
         """Record the placements of a commit, and the waits that end or change their cause with it."""
@@ -78,30 +81,44 @@ class ReasonRecorder:
                     self._initial.append((_name_owner(new), _name_node(new, event.view)))
                 continue
             if change.kind is not _UPDATED:
-                self._add_wait(new)
+                self._add_wait(new, self._cluster.events.now)
                 continue
             old = change.old
             assert isinstance(old, api.Task)
             if old.status.state < _ASSIGNED:
                 if old.status.err and (new.status != old.status or not is_live(new)):
-                    self._add_wait(old)
+                    self._add_wait(old, self._cluster.events.now)
                 if _ASSIGNED <= new.status.state < _COMPLETE:
                     self._add_placement(new, event.view)
 
+    def mark_end(self) -> None:
+        """Let the record end now, unless this is called again."""
+        self._end = self._cluster.view, self._cluster.events.now
+        self._waits.update(self._later_waits)
+        self._later_waits.clear()
+        self._ended = len(self._blocks) * _BLOCK + len(self._placements)
+
     def finish(self) -> RunReasons:
-        """Return the record at the end of the run."""
-        for task in self._cluster.view.tasks():
-            self._add_wait(task)
+        """Return the record until the last `mark_end`."""
+        view, end = self._end
+        self._later_waits.clear()
+        for task in view.tasks():
+            self._add_wait(task, end)
+        self._waits.update(self._later_waits)
+        whole, rest = divmod(self._ended, _BLOCK)
+        if whole < len(self._blocks):
+            self._placements = list(read_placements(RunReasons((self._blocks[whole],))))
+        blocks = *self._blocks[:whole], _compress(self._placements[:rest])
         longest = self._waits.most_common(_CAUSES)
         waits = (WaitCause(owner, text, waited / api.SECOND, cause) for (owner, text, cause), waited in longest)
-        return RunReasons((*self._blocks, _compress(self._placements)), tuple(waits), tuple(self._initial))
+        return RunReasons(blocks, tuple(waits), tuple(self._initial))
 
-    def _add_wait(self, task: api.Task) -> None:
+    def _add_wait(self, task: api.Task, end: api.Instant) -> None:
         status = task.status
         if status.err and is_pending(task) and not is_move(task):
-            waited = self._cluster.events.now - max(status.timestamp or 0, self._measured_from)
+            waited = end - max(status.timestamp or 0, self._measured_from)
             if waited > 0:
-                self._waits[_name_owner(task), status.err, status.cause] += waited
+                self._later_waits[_name_owner(task), status.err, status.cause] += waited
 
     def _add_placement(self, task: api.Task, view: Snapshot) -> None:
         labels = task.annotations.labels

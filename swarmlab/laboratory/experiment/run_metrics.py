@@ -5,7 +5,7 @@ from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from statistics import fmean
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -27,11 +27,15 @@ from swarmlab.laboratory.traces.notes import (
     NoteCode,
     to_notes,
 )
-from swarmlab.plugin import NOT_SEARCHED, Host, NodePeriod
+from swarmlab.plugin import NOT_SEARCHED, Host
 from swarmlab.plugin.hosting.queues.job_placer import Units
 from swarmlab.plugin.hosting.validation import read_aim
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
+from swarmlab.scheduling.moves import is_move
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+if TYPE_CHECKING:
+    from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 
 #: Seconds from which the time of the estimates is worth a hint.
 SLOW_ESTIMATES = 2.0
@@ -142,7 +146,9 @@ class TaskCounter:
         """
         since = api.after(start, warmup)
         created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
-        waiting = [task.meta.created_at or now for task in tasks if is_pending(task)]
+        is_placed = created + wait_times <= now
+        created, wait_times = created[is_placed], wait_times[is_placed]
+        waiting = [task.meta.created_at or now for task in tasks if is_pending(task) and not is_move(task)]
         still = now - np.array([at for at in waiting if at >= since], np.int64)
         waits = np.concatenate([wait_times[created >= since], still]) / 1e9
         return {
@@ -189,8 +195,7 @@ class RunMetrics:
         self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
         self._custom = CustomMetrics(cluster)
         self._on_sample, self._every_plan = on_sample, every_plan
-        #: Returns the metrics and the periods of the machines, if a `PowerMeter` measures them.
-        self.read_power: Callable[[], tuple[Mapping[str, float], Sequence[NodePeriod]]] = lambda: ({}, ())
+        self.power: PowerMeter | None = None
         #: Return the metrics of the run and those of this instant, if a `UsageMeter` measures them.
         self.read_usage: Callable[[], Mapping[str, float]] = dict
         self.sample_usage: Callable[[], Mapping[str, float]] = dict
@@ -206,7 +211,7 @@ class RunMetrics:
         #: Number of moves during the warm-up.
         self._moves_before = 0
         self._load = LoadSeries(TypicalTasks(specs, counts), all_series=run.all_series)
-        #: The cluster at its highest allocation, and the time, when `result` was called.
+        #: The cluster at its highest allocation, and the time, at `mark_end`.
         self._fullest: tuple[Snapshot | None, api.Instant] = None, self._events.now
         #: Complete samples. Ctrl-C may interrupt the current one.
         self._samples: list[ClusterSample] = []
@@ -221,6 +226,7 @@ class RunMetrics:
         self._pool_series: dict[tuple[Units, bool], ReadLoad] = {}
         #: Whether there was a commit since the last sample.
         self._has_changed = True
+        self._is_finished = False
         #: Number of evaluated plans when the next evaluation was requested.
         self._evaluated = 0
         self._host.evaluator.paused = not every_plan
@@ -267,10 +273,24 @@ class RunMetrics:
             self._samples, self._interval = self._samples[1::2], 2 * self._interval
 
         def sample() -> None:
-            self._sample()
-            self.continue_sampling()
+            if not self._is_finished:
+                self._sample()
+                self.continue_sampling()
 
         self._schedule((len(self._samples) + self._rng.random()) * self._interval, sample)
+
+    def mark_end(self) -> None:
+        """Let the time averages and the counts end now, unless this is called again."""
+        self._fullest = self._load.fullest, self._events.now
+        self._ended_samples, self._ended_view = self._samples.copy(), self._cluster.view
+        self._ended_values = {
+            **self.read_usage(),
+            "moves": float(self._cluster.moves - self._moves_before),
+            "restarts": float(self.task_counter.restarts),
+        }
+        self.overload = self.read_overload()
+        for recorder in filter(None, (self.arm_recorder, self._reason_recorder)):
+            recorder.mark_end()
 
     def _end_warmup(self) -> None:
         self.task_counter.end_warmup()
@@ -370,8 +390,9 @@ class RunMetrics:
         done: float = 1.0,
     ) -> RunResult:
         """Return the result after the end of the run. `more` has metrics from elsewhere."""
+        self._samples, self._is_finished = self._ended_samples, True
         run, events, series = self._run, self._events, self._series()
-        view = self._cluster.view
+        view = self._ended_view
         self._add_names(view)
         if not self._load.has_unequal_nodes:
             series.pop(DENSITY, None)
@@ -380,12 +401,9 @@ class RunMetrics:
         warm = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9]
         later = [place for place in warm if not self._samples[place].is_early] or warm or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
-        metrics |= self.task_counter.metrics(view.tasks(), events.start, run.warmup, events.now)
-        metrics |= self.read_usage()
-        moves = self._cluster.moves - self._moves_before
-        metrics["moves"] = float(moves)
-        metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
-        self._fullest = self._load.fullest, events.now
+        metrics |= self.task_counter.metrics(view.tasks(), events.start, run.warmup, self._fullest[1])
+        metrics |= self._ended_values
+        metrics["disruption"] = (metrics["moves"] + metrics["restarts"]) / max(metrics["placed"], 1.0)
         notes = []
         if mean := metrics.get(VIOLATIONS):
             notes.append(self._violations.describe(mean))

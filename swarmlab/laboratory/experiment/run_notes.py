@@ -11,7 +11,6 @@ from swarmlab.control_plane.virtual.simulation import (
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
 from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
-from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
 from swarmlab.laboratory.experiment.repacking import empty_view
 from swarmlab.laboratory.experiment.runs import Run, RunReasons, RunResult
 from swarmlab.laboratory.traces import ENDLESS, Trace
@@ -101,25 +100,6 @@ def describe_idle_end(run: Run, player: WorkloadPlayer, cluster: ObservedCluster
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
         return []
     return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
-
-
-def describe_late_boot(run: Run, trace: Trace, cluster: ObservedCluster) -> list[str]:
-    """Return a note if the run ends less than a boot time after the last task without a job arrives.
-
-    It does not depend on whether a task is pending, because `ab` shows only the notes of the first seed.
-    """
-    if run.horizon or not cluster.host.hooks.powers:
-        return []
-    arrivals = trace.at[trace.job == NO_JOB]
-    boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
-    if not len(arrivals) or int(arrivals.max()) + boot_time < cluster.elapsed:
-        return []
-    # An earlier horizon would cut off the energy of finite tasks.
-    end = int((trace.at + np.maximum(trace.lifetime, 0)).max()) + boot_time
-    return [
-        "The run ends before a node could boot for the last task, and tasks that wait for a boot count as unfinished "
-        f"work. Set --horizon to {end // api.MINUTE + 2}m or more"
-    ]
 
 
 def describe_tariff(run: Run, host: Host) -> list[str]:

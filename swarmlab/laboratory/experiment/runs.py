@@ -282,6 +282,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     metrics: Mapping[str, float]
     #: SHA-256 of the decision log.
     log_sha256: str
+    #: The same for the later decisions that affect totals; empty without totals, and in results of earlier versions.
+    later_sha256: str = ""
     #: {series: values}, one value for each time in `at`. Plots use them.
     series: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
     #: Times of the samples, in virtual seconds.

@@ -93,6 +93,7 @@ def simulate_scenario(
     if run.regret:
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
     [(cluster, metrics)] = observed
+    metrics.mark_end()
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(cluster.view.tasks())}
     notes = [*list_move_notes(summary.held_back), *to_notes(NoteCode.RUN, summary.failures)]
     result = metrics.result(summary.log_sha256, more).with_notes(before=notes)

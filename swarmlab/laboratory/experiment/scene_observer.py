@@ -45,6 +45,7 @@ class SceneObserver:
 
     def follow(self, cluster: CommittingCluster, span: api.Duration) -> None:
         """Record this cluster, which has not begun to run."""
+        self._cluster, self._end = cluster, span
         self._tasks = TaskSeries(cluster, span, self._run.warmup)
         if self._of_scenario:
             from swarmlab.sim import load_scenario
@@ -54,11 +55,16 @@ class SceneObserver:
             recording.follow(cast("SimCluster", cluster))
             self._scene, self._opening = recording.scene, recording.opening / api.SECOND
         else:
-            self._scene = _WorkloadRecording(cluster, span, self._refuse).scene
+            workload = _WorkloadRecording(cluster, self._refuse)
+            self._scene = lambda: workload.scene(self._end)
+
+    def mark_end(self) -> None:
+        """Let the scene end now, unless this is called again."""
+        self._end = self._cluster.elapsed
 
     def finish(self) -> RunScene:
         """Return the scene, once the run has ended."""
-        series = self._tasks.finish()
+        series = self._tasks.finish(self._end)
         try:
             return RunScene(json=msgspec.json.encode(self._scene()).decode(), series=series, opening=self._opening)
         except (api.TooLarge, api.StateError) as error:
@@ -68,7 +74,7 @@ class SceneObserver:
     def _refuse(self, error: api.SwarmlabError) -> None:
         if self._strict:
             raise error
-        self._tasks.finish()
+        self._tasks.finish(self._end)
 
 
 class TaskSeries:
@@ -82,11 +88,12 @@ class TaskSeries:
         self._timer = SampleTimer(cluster, api.Duration(max(span // _SAMPLES, 1)), self._sample)
         cluster.subscribe(self._on_commit)
 
-    def finish(self) -> dict[str, tuple[tuple[float, float], ...]]:
+    def finish(self, end: api.Duration) -> dict[str, tuple[tuple[float, float], ...]]:
         """Take the last sample, and return {metric: (second, value) in the order of time}."""
         self._timer.finish()
         self._sample(self._events.now)
-        return {metric: tuple(points.items()) for metric, points in self._series.items()}
+        last = end / api.SECOND
+        return {name: tuple(one for one in points.items() if one[0] <= last) for name, points in self._series.items()}
 
     def _on_commit(self, event: Committed) -> None:
         self._end_warmup_by(self._events.now)
@@ -99,6 +106,8 @@ class TaskSeries:
             self._counter.end_warmup()
 
     def _sample(self, at: api.Instant) -> None:
+        if at - self._events.start > (_SAMPLES + 1) * self._timer.every:  # Tasks wait beyond the planned end.
+            self._timer.every = api.Duration(4 * self._timer.every)
         self._end_warmup_by(at)
         if self._is_warm:
             for metric, value in self._counter.metrics(
@@ -116,11 +125,8 @@ def check_length(moves: int) -> None:
 class _WorkloadRecording:
     """Records a workload in steps, each with a sentence that counts tasks and nodes."""
 
-    def __init__(
-        self, cluster: CommittingCluster, span: api.Duration, on_too_large: Callable[[api.TooLarge], None]
-    ) -> None:
-        self._events, self._span, self._on_too_large = cluster.events, span, on_too_large
-        self._end = api.after(cluster.events.start, span)
+    def __init__(self, cluster: CommittingCluster, on_too_large: Callable[[api.TooLarge], None]) -> None:
+        self._events, self._on_too_large = cluster.events, on_too_large
         self._nodes = cluster.view.count(api.Node)
         name = cluster.host.strategy.name
         rule = strategy_rule(name, cluster.host.registry.proposer_names)
@@ -143,23 +149,24 @@ class _WorkloadRecording:
             raise api.TooLarge(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
         check_length(self._recorder.moves // _UNSEEN)
 
-    def scene(self) -> Scene:
-        """Return the scene, once the run has ended. Raises TooLarge."""
+    def scene(self, end: api.Duration) -> Scene:
+        """Return the scene until `end`, once the run has ended. Raises TooLarge."""
         self._has_ended = True
         self._check_size()
-        scene = self._recorder.scene("", self._end)
+        scene = self._recorder.scene("", api.after(self._events.start, end))
         [panel] = scene.panels
         slots = _short_names(panel.changes)
         # The reason why a task waits comes after the task.
         moves = [change for change in panel.changes if not change.stays or change.to is None]
+        moves = [change for change in moves if change.at <= scene.end]
         changes = [replace(change, slot=slots[change.slot], state="", stays=False) for change in moves]
-        steps = list(_steps(changes, self._span / api.SECOND / STEPS))
+        steps = list(_steps(changes, end / api.SECOND / STEPS))
         shown = [change for news, _ in steps for change in news]
         check_length(len(shown))
         if len(shown) > _MOST_REASONS:
             shown = [replace(change, why="") if change.to else change for change in shown]
-        first, *events = scene.beats
-        span = format_duration(round(self._span / api.SECOND) * api.SECOND)
+        first, *events = (beat for beat in scene.beats if beat.at <= scene.end)
+        span = format_duration(round(end / api.SECOND) * api.SECOND)
         verb = "run on" if _has_start(changes) else "come to"
         title = f"{count_of(len(slots), 'task')} {verb} {count_of(len(scene.nodes), 'node')} in {span}."
         says = [saying for _, saying in steps]

@@ -53,7 +53,7 @@ def simulate(
         queue: A plugin that replaces the queue which `run` names.
         own: Strategies and plugins of the caller, which `run` may name.
         trace: The workload which `run` names, if it is loaded already.
-        on_end: Called while the cluster has its final placement. To total the energy, a run may go on afterwards.
+        on_end: Called whenever the cluster may have its final placement. While tasks wait, further calls may follow.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.

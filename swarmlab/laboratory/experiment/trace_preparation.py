@@ -16,6 +16,7 @@ from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.player import PreparedTrace
 from swarmlab.laboratory.experiment.players.started_tasks import find_started
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
+from swarmlab.laboratory.experiment.players.trace_player import AFTER
 from swarmlab.laboratory.experiment.run_checks import check_times, check_trace
 from swarmlab.laboratory.experiment.run_notes import (
     describe_unused_input,
@@ -47,9 +48,6 @@ from swarmlab.laboratory.traces.trace import (
     report_notes,
 )
 from swarmlab.plugin import Host
-
-#: Default time between the last arrival and the end of a run, so that the last task can start.
-AFTER = api.seconds(5)
 
 
 def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:

@@ -1,6 +1,6 @@
 """Plays a prepared trace on a simulated cluster, and collects its result."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
@@ -16,7 +16,7 @@ from swarmlab.laboratory.experiment.batch_results import with_batch_results
 from swarmlab.laboratory.experiment.decision_log import DecisionLog
 from swarmlab.laboratory.experiment.job_outcomes import unserved_share
 from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, create_player
-from swarmlab.laboratory.experiment.players.trace_player import LONG_QUEUE, TracePlayer
+from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.plugin_results import read_final_view, with_decision, with_plugin_results
 from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
@@ -24,7 +24,6 @@ from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.laboratory.experiment.run_notes import (
     describe_idle_end,
-    describe_late_boot,
     describe_tariff,
     list_move_notes,
 )
@@ -34,7 +33,7 @@ from swarmlab.laboratory.experiment.run_start import (
     is_static,
 )
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
 from swarmlab.laboratory.traces.notes import (
     Note,
@@ -45,16 +44,12 @@ from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     is_service,
 )
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, NodePeriod
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 
 #: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
-_CUT_TOTALS = (
-    f"Energy, cost and node hours omit unfinished work, since over {LONG_QUEUE:,} tasks are still pending; "
-    "set --horizon to total them over a fixed time"
-)
 
 
 class RunCallbacks(NamedTuple):
@@ -76,6 +71,7 @@ class TraceRun:
         self._host, self._log, self._callbacks = host, log, callbacks
         #: With a long queue, most of the work comes after the planned end.
         self._counts_starts = bool(self._trace.jobs) and not run.horizon
+        self._done = 0.0
         #: Real nanoseconds of each decision.
         self._spans: list[int] = []
         host.run_facts = RunFacts(run.decision_seed, EPOCH, _find_log_start(self._trace))
@@ -92,15 +88,17 @@ class TraceRun:
 
     def play(self) -> RunResult:
         """Return the result. Raises the same as `simulate`."""
-        done, result = 0.0, None
+        result = None
         try:
-            for step in range(1, STEPS + 1):
-                done = (step - 1) / STEPS
-                self._play_step(step)
+            self._play_until_all_start()
             result = self._finish(1.0)
+            if self._callbacks.progress is not None:
+                self._callbacks.progress(1.0)
             return self._metrics.with_estimates(result)
         except KeyboardInterrupt as error:
-            raise Interrupted(replace(result, done=done) if result else self._finish(done)) from error
+            if result is None:
+                self._mark_end()
+            raise Interrupted(replace(result, done=self._done) if result else self._finish(self._done)) from error
         except LimitExceeded as error:
             raise with_decision(error, self._player.describe_decision()) from error
 
@@ -112,78 +110,103 @@ class TraceRun:
     def _on_sample(self, sample: ClusterSample) -> None:
         if self._callbacks.on_sample is not None:
             self._callbacks.on_sample(sample)
-        if self._callbacks.progress is not None and self._counts_starts:
-            self._callbacks.progress(self._player.progress.started_share())
+        if self._counts_starts or self._cluster.elapsed > self._prepared.end:
+            self._report_progress()
 
-    def _play_step(self, step: int) -> None:
-        self._player.run_until(api.Duration(self._prepared.end * step // STEPS))
-        if step == STEPS and self._trace.jobs:
-            self._metrics.continue_sampling()
+    def _report_progress(self) -> None:
+        if self._counts_starts:
+            share = self._player.progress.started_share()
+        else:
+            share = min(self._cluster.elapsed / self._prepared.end, 1.0)
+            if not self._run.horizon:
+                share = min(share, 1 - self._metrics.task_counter.waiting / len(self._trace))
+        self._done = max(self._done, min(share, 1 - 1 / STEPS))
+        if self._callbacks.progress is not None:
+            self._callbacks.progress(self._done)
+
+    @property
+    def _open_player(self) -> TracePlayer | None:
+        """The player, if tasks outside jobs may go on beyond the planned end."""
+        if self._run.horizon or (self._trace.job != NO_JOB).all():
+            return None
+        assert isinstance(self._player, TracePlayer), "a pool has only jobs"
+        return self._player
+
+    def _play_until_all_start(self) -> None:
+        """Run until each task has started or never can. Only then is it known which start was the last."""
+        for step in range(1, STEPS + 1):
+            self._player.run_until(api.Duration(self._prepared.end * step // STEPS))
+            if step < STEPS and not self._counts_starts:
+                self._report_progress()
+        self._metrics.continue_sampling()
+        if self._trace.jobs:
             self._player.run_until_jobs_end(self._run.horizon)
-        if self._callbacks.progress is not None and (step == STEPS or not self._counts_starts):
-            self._callbacks.progress(step / STEPS)
+        self._mark_end()
+        if self._metrics.power:
+            self._metrics.power.end_periods()
+        player = self._open_player
+        while player and player.run_past_next_starts():
+            self._mark_end(explains=not player.is_waiting)
+
+    def _mark_end(self, *, explains: bool = True) -> None:
+        """Let the time averages end now, unless this is called again. `explains`: find why no task moves."""
+        cluster, history = self._cluster, self._host.usage_history
+        for part in filter(None, (self._log, self._metrics, self._scene)):
+            part.mark_end()
+        rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
+        self._standstill = ()
+        if rebalancer and explains:
+            self._standstill = rebalancer.automatic.explain_standstill(cluster.events.now)
+        self._end, self._final_state, self._final_view = cluster.elapsed, cluster.view, read_final_view(cluster)
+        self._final_usage = history.samples if history else ()
+        self._callbacks.on_end()
 
     def _finish(self, done: float) -> RunResult:
-        """Return the result. The means over time end now, and the run goes on only for completion times and totals."""
-        self._log.close()
-        hours, node_periods = self._metrics.read_power()
-        result = self._read_result(hours, done)
+        """Return the result. The run goes on only for totals."""
+        power, node_periods = self._metrics.power, tuple[NodePeriod, ...]()
+        result = self._read_result(done)
         result = with_batch_results(result, self._trace, self._player, self._cluster)
         result = self._with_facts(result)
-        view = read_final_view(self._cluster)
-        self._callbacks.on_end()
-        if hours and done == 1 and self._can_end_tasks():
-            if self._player.progress.unstarted > LONG_QUEUE:  # An arm that ends them would seem to cost more.
-                result = result.with_notes(after=[Note(NoteCode.METRIC, _CUT_TOTALS)])
-                result = replace(result, doubts=(*result.doubts, _CUT_TOTALS))
-            else:
-                self._end_tasks()
-                hours, node_periods = self._metrics.read_power()
-                result = replace(result, metrics={**result.metrics, **hours})
-        result = with_plugin_results(result, self._host, self._metrics, view, node_periods)
+        if power:
+            from swarmlab.laboratory.experiment.power.power_meter import describe_late_totals
+
+            end = self._end
+            if done == 1 and (player := self._open_player):
+                end = max(end, player.run_until_all_end())
+            hours, node_periods = power.read(end)
+            result = replace(result, metrics={**result.metrics, **hours}, later_sha256=self._log.later_sha256)
+            late = describe_late_totals(node_periods, self._end)
+            result = result.with_notes(after=to_notes(NoteCode.LATE_TOTALS, late))
+        if self._host.usage_history:  # The final view reads it lazily.
+            self._host.usage_history.samples = self._final_usage
+        result = with_plugin_results(result, self._host, self._metrics, self._final_view, node_periods)
         return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
 
-    def _can_end_tasks(self) -> bool:
-        """Return whether finite tasks outside jobs may run to their ends."""
-        if self._run.horizon:
-            return False
-        return bool(((self._trace.job == NO_JOB) & (self._trace.lifetime != ENDLESS)).any())
-
-    def _end_tasks(self) -> None:
-        """Run until the finite tasks end. Keep the present usage samples, which the final view reads lazily."""
-        assert isinstance(self._player, TracePlayer), "a pool has no meter"
-        history = self._host.usage_history
-        samples = history.samples if history else ()
-        self._player.run_until_all_end()
-        if history:
-            history.samples = samples
-
-    def _read_result(self, hours: Mapping[str, float], done: float) -> RunResult:
+    def _read_result(self, done: float) -> RunResult:
         """Return the metrics, the notes and the scene at the end of the measured time."""
         run, prepared, trace, cluster = self._run, self._prepared, self._trace, self._cluster
         rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
-        standstill = rebalancer.automatic.explain_standstill(cluster.events.now) if rebalancer else ()
-        held_back = self._log.obstacles.finish(cluster.view, cluster.elapsed, standstill)
-        notes = to_notes(NoteCode.PLUGIN, [*describe_late_boot(run, trace, cluster), *describe_tariff(run, self._host)])
+        held_back = self._log.obstacles.finish(self._final_state, self._end, self._standstill)
+        notes = to_notes(NoteCode.PLUGIN, describe_tariff(run, self._host))
         notes += prepared.start_notes
         if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):
-            text = describe_end(trace, prepared.started, cluster.view, is_moving=held_back.is_cut_off)
+            text = describe_end(trace, prepared.started, self._final_state, is_moving=held_back.is_cut_off)
             notes.append(Note(NoteCode.END, text))
         notes += list_move_notes(held_back)
         notes += prepared.notes
         notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player, cluster))
-        result = self._metrics.result(self._log.sha256, self._read_metrics(hours), done).with_notes(before=notes)
+        result = self._metrics.result(self._log.sha256, self._read_metrics(), done).with_notes(before=notes)
         if batches := self._log.proofs.describe():
             result = result.with_notes(after=[Note(NoteCode.RUN, f"Batches: {batches}")])
         return replace(result, held_back=held_back, scene=self._scene.finish() if self._scene else None)
 
-    def _read_metrics(self, hours: Mapping[str, float]) -> dict[str, float]:
+    def _read_metrics(self) -> dict[str, float]:
         """Return the metrics that `RunMetrics` does not collect."""
-        trace, metrics = self._trace, dict(hours)
-        if hours and (trace.job == NO_JOB).any():
+        trace, metrics = self._trace, dict[str, float]()
+        if self._metrics.power and (trace.job == NO_JOB).any():
             boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
             times = self._player.progress.times
-            metrics["unserved_time"] = unserved_share(trace, times, self._cluster.elapsed, boot_time)
+            metrics["unserved_time"] = unserved_share(trace, times, self._end, boot_time)
         metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
         for share in (50, 99):
             metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6
@@ -191,7 +214,7 @@ class TraceRun:
 
     def _with_facts(self, result: RunResult) -> RunResult:
         """Return the result with what a comparison needs to know about the workload."""
-        prepared, trace, cluster, reasons = self._prepared, self._trace, self._cluster, result.reasons
+        prepared, trace, reasons = self._prepared, self._trace, result.reasons
         if reasons is not None:
             if len(trace.machines) == 1 and (trace.job != NO_JOB).all():
                 reasons = to_pool_reasons(result.periods)
@@ -199,9 +222,9 @@ class TraceRun:
             reasons = replace(
                 reasons,
                 missing_load=describe_missing_load(trace),
-                overload=self._metrics.read_overload(),
+                overload=self._metrics.overload,
                 has_replicas=any(map(is_service, trace.kinds)),
-                placeless="" if trace.jobs else describe_placeless(trace, cluster.view, too_large, cluster.elapsed),
+                placeless="" if trace.jobs else describe_placeless(trace, self._final_state, too_large, self._end),
                 names_nodes=prepared.names_nodes,
                 has_start=bool(prepared.started),
             )

@@ -35,6 +35,8 @@ class NoteCode(StrEnum):
     UNMODELED_BY_QUEUE = auto()
     SITE_LIMITS = auto()
     RECORDED_WAIT = auto()
+    # Totals of which most accrues after the time averages.
+    LATE_TOTALS = auto()
     # What limits the meaning of a metric; anything else about a run; the plan of an A/B test.
     METRIC = auto()
     RUN = auto()

@@ -209,7 +209,8 @@ class Oracle:
         last_job = max((task.arrival if task.is_rejected else task.end for task in jobs), default=0)
         last_job = min(last_job, self.history.cluster.elapsed)
         if len(jobs) == len(tasks):
-            return last_job
+            has_events = trace.events and not (trace.usage or self.run.horizon)
+            return max(last_job, trace.events[-1].at if has_events else 0)
         last = max([tasks[-1].arrival, *(event.at for event in trace.events)])
         is_measured_longer = trace.usage and trace.usage.end > last
         return self.run.horizon or max(last_job, trace.usage.end if is_measured_longer else last + 5 * SECOND)

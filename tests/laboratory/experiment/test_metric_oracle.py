@@ -89,7 +89,8 @@ def play(seed):
     (run, trace), history = draw_run(seed), History()
     result = simulate(run, trace=trace, watch=history.follow)
     oracle = Oracle(run, trace, history)
-    return result, oracle, oracle.calculate([round(at * SECOND) for at in result.at])
+    # A sample comes before the commits of its instant.
+    return result, oracle, oracle.calculate([round(at * SECOND) - 0.5 for at in result.at])
 
 
 @pytest.mark.slow

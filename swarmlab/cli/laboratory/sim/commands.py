@@ -5,7 +5,7 @@ import atexit
 import gc
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,7 +22,6 @@ from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
 
 if TYPE_CHECKING:
-    from swarmlab.control_plane.virtual.simulation import CommittingCluster
     from swarmlab.laboratory.experiment.players.player import RunObserver
     from swarmlab.laboratory.experiment.runs import Run, RunResult
     from swarmlab.sim import Regret, ScenarioResult
@@ -232,11 +231,12 @@ def _simulate(
     results, summaries = [], []
     for place, given in enumerate(runs):
         observers: list[RunObserver] = [export.arms[place].follow] if export else []
-        shows_end = place == 0 and (options.placement or options.explain)
-        on_end = end_state.read if shows_end else lambda: None
-        if shows_end:
+        ends = [export.arms[place].mark_end] if export else []
+        if place == 0 and (options.placement or options.explain):
             observers.append(end_state.follow)
-        observer = _join_observers(observers)
+            ends.append(end_state.read)
+        observer = _join(observers) if observers else None  # A run without any may be faster.
+        on_end = _join(ends)
         title = f"{given.queue or given.strategy} on {given.workload}"[:40]
         with (
             progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress,
@@ -259,14 +259,12 @@ def _simulate(
     return results, summaries
 
 
-def _join_observers(observers: Sequence["RunObserver"]) -> "RunObserver | None":
-    """Return one observer that calls them all; None if there are none, since a run without any may be faster."""
+def _join(callbacks: Sequence[Callable[..., None]]) -> Callable[..., None]:
+    def call_all(*arguments: object) -> None:
+        for callback in callbacks:
+            callback(*arguments)
 
-    def follow(cluster: "CommittingCluster", end: api.Duration) -> None:
-        for observer in observers:
-            observer(cluster, end)
-
-    return follow if observers else None
+    return call_all
 
 
 def _show_summary(

@@ -26,26 +26,37 @@ class EndState:
 
     def __init__(self, explained: Sequence[str] = ()) -> None:
         self._explained = explained
-        #: {service: {node, or `PENDING`: tasks}}, sorted by names.
-        self.tasks: dict[str, dict[str, int]] = {}
         self._cluster: CommittingCluster
-        #: {name of a task: the last decision about it}.
-        self.explanations: dict[str, api.Explanation] = {}
+        self._view: Snapshot | None = None
+        #: {one of `explained`: its part of `explanations`}
+        self._found: dict[str, dict[str, api.Explanation]] = {}
 
     def follow(self, cluster: "CommittingCluster", _: api.Duration) -> None:
         """Take the cluster, which has not begun to run."""
         self._cluster = cluster
 
     def read(self) -> None:
-        """Set `tasks` and `explanations`. It calls plugins, whose process ends with the host. Raises NotFound."""
-        self.tasks = self._count_tasks()
-        if self._explained:
-            self._explain(self._explained)
+        """Take the present state as the last. It calls plugins, whose process ends with the host. Raises NotFound."""
+        self._view = self._cluster.view
+        for word in self._explained:
+            try:
+                self._found[word] = self._explain(word)
+            except api.NotFound:
+                if word not in self._found:  # Otherwise its tasks have ended while others waited.
+                    raise
 
-    def _count_tasks(self) -> dict[str, dict[str, int]]:
+    @property
+    def explanations(self) -> dict[str, api.Explanation]:
+        """{name of a task: the last decision about it}."""
+        return {name: explanation for own in self._found.values() for name, explanation in own.items()}
+
+    @property
+    def tasks(self) -> dict[str, dict[str, int]]:
+        """{service: {node, or `PENDING`: tasks}}, sorted by names."""
         from swarmlab.scheduling.facts.task_states import is_excluded
 
-        view = self._cluster.view
+        if (view := self._view) is None:
+            return {}
         placed: dict[str, Counter[str]] = {}
         for task in filterfalse(is_excluded, _list_present_tasks(view)):
             node = view.node(task.node_id) if task.status.state >= api.TaskState.ASSIGNED else None
@@ -56,24 +67,22 @@ class EndState:
             for service in sorted(placed, key=api.natural_sort_key)
         }
 
-    def _explain(self, words: Sequence[str]) -> None:
-        """Add to `explanations`. Of a service, they get one task of each decision."""
+    def _explain(self, word: str) -> dict[str, api.Explanation]:
+        """Return the explanation of a replica, or of one task of each decision about a service."""
         from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
         from swarmlab.sim import SimCluster
 
         cluster, view = self._cluster, self._cluster.view
         assert isinstance(cluster, SimCluster | VirtualCluster), "an observed run has a scheduler"
-        for word in words:
-            decisions = set()
-            for name, task in _find_tasks(view, word).items():
-                if isinstance(cluster, SimCluster):
-                    explanation = cluster.manager.explain(task.id)
-                else:
-                    explanation = cluster.scheduler.explain(task.id, view, cluster.events.now)
-                decision = explanation.version if explanation.verdict == "placed" else 0
-                if (decision or explanation.summary) not in decisions:
-                    decisions.add(decision or explanation.summary)
-                    self.explanations[name] = explanation
+        decisions: dict[int | str, tuple[str, api.Explanation]] = {}
+        for name, task in _find_tasks(view, word).items():
+            if isinstance(cluster, SimCluster):
+                explanation = cluster.manager.explain(task.id)
+            else:
+                explanation = cluster.scheduler.explain(task.id, view, cluster.events.now)
+            decision = explanation.version if explanation.verdict == "placed" else 0
+            decisions.setdefault(decision or explanation.summary, (name, explanation))
+        return dict(decisions.values())
 
 
 def print_placement(placed: Mapping[str, Mapping[str, int]], pending: Mapping[str, str] | None = None) -> None:

@@ -85,15 +85,20 @@ class ArmExport:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
         from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder
-        from swarmlab.sim.scraping import SCRAPES, scrape, scrape_interval
+        from swarmlab.sim.scraping import MAX_INTERVAL, SCRAPES, scrape, scrape_interval
 
         every = self._options.export_every
         # A stored run of months would have a hundred thousand scrapes.
         usual = (
             scrape_interval(end) if self._options.export else max(scrape_interval(end), api.Duration(end // SCRAPES))
         )
-        self._timer = scrape(cluster, self.scraped, every or usual)
+        longest = MAX_INTERVAL if self._options.export else float("inf")
+        self._timer = scrape(cluster, self.scraped, every or usual, every or longest)
         self._recorder = ArmRecorder(cluster, end, every)
+
+    def mark_end(self) -> None:
+        """Take the present placement as the final one."""
+        self._recorder.mark_end()
 
     def finish(self) -> "dict[float, ArmSample]":
         """Take the last samples after the run, and return those of the arm."""

@@ -40,8 +40,6 @@ class WorkloadPlayer(Protocol):
     """Plays the arrivals and ends of a trace on a simulated cluster."""
 
     progress: WorkProgress
-    #: Longest time by which the report of an end was late while tasks were pending.
-    longest_delay: int
 
     @property
     def last_task_change(self) -> api.Instant:
@@ -52,9 +50,6 @@ class WorkloadPlayer(Protocol):
 
     def run_until_jobs_end(self, horizon: api.Duration) -> None:
         """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
-
-    def run_until_all_start(self) -> None:
-        """Run until the end of each task with `is_work` is known, or nothing can start any more."""
 
     def describe_decision(self) -> str:
         """Return which decision is being made, for an error."""
@@ -130,8 +125,7 @@ def create_player(
         from swarmlab.laboratory.experiment.power.power_controller import PowerController
         from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 
-        power = PowerMeter(cluster, run.warmup)
-        metrics.read_power = power.read
+        power = metrics.power = PowerMeter(cluster, run.warmup)
         if host.hooks.powers:
             others = trace.start.others if trace.start else ()
             PowerController(cluster, {nodes[machine].id for machine, _ in others})

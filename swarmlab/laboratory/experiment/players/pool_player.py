@@ -172,9 +172,6 @@ class PoolPlayer:
         spans: Gets the real nanoseconds of each turn that has changed something.
     """
 
-    #: Each end is noticed at its time.
-    longest_delay = 0
-
     def __init__(
         self,
         run: Run,
@@ -248,9 +245,6 @@ class PoolPlayer:
             end = limit if decisions.has_timer else max(end, decisions.now)
         end = max(end, cluster.events.now)
         self._pass_time(api.Instant(min(end, limit)), inclusive=True)
-
-    def run_until_all_start(self) -> None:
-        """Do nothing: after `run_until_jobs_end` without a horizon, no job can start any more."""
 
     def _decide_until(self, until: api.Instant, most_idle: int | None = None) -> PoolDecisions:
         """Have the queue decide until then, and carry it out. Return the last result of the loop."""

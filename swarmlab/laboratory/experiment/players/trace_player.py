@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER, VirtualCluster
+from swarmlab.control_plane.virtual.virtual_cluster import FIRST_REPORT, LOST_AFTER, VirtualCluster
 from swarmlab.framework.component.virtual_time import ScheduledEvent
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
@@ -27,6 +27,7 @@ from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import PREEMPTED
 from swarmlab.scheduling.facts.task_states import is_excluded
+from swarmlab.scheduling.moves import is_move
 
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
@@ -34,8 +35,10 @@ _UPDATED, _REMOVED = api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 
 #: While tasks without a job are pending, ends are reported at least this often.
 REPORT_PERIOD = api.SECOND
-#: With more pending tasks than this, or with none, they are reported at most `REPORTS` times: a round reads them all.
-LONG_QUEUE, REPORTS = 1000, 10_000
+#: Otherwise a rebalancer learns of them at most so many times.
+REPORTS = 10_000
+#: Time from the last arrival, machine event or start of a waiting task to the end of the time averages.
+AFTER = api.seconds(5)
 #: Time after which the cluster has handled each change of the player, also the loss of a machine.
 SETTLED = api.Duration(2 * LOST_AFTER)
 #: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
@@ -87,8 +90,10 @@ class TracePlayer:
         self._specs = specs
         #: Number of tasks with `is_work` in jobs that have not ended.
         self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
-        #: Longest time by which the report of an end was late while tasks were pending.
-        self.longest_delay = 0
+        #: Time at which the latest task got its node or began its lifetime. Moves do not count.
+        self._last_start = 0
+        #: Until then, a finite task may turn out to be lost with its machine.
+        self._unnoticed_until = -1
         #: Index of the first task of each arrival time, then the number of tasks.
         self._batch_starts = [*np.flatnonzero(np.diff(trace.at, prepend=-1)).tolist(), len(trace)]
         #: Place of the next arrivals in that list, and their event.
@@ -143,18 +148,32 @@ class TracePlayer:
         limit = api.after(self._control_plane.events.start, horizon) if horizon else _NEVER
         self._run_while(lambda: self._open_job_tasks > 0, limit)
 
-    def run_until_all_start(self) -> None:
-        """Run until the end of each task with `is_work` is known, or nothing can start any more."""
-        self._run_while(lambda: self.progress.unstarted > 0, _NEVER)
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a task may have yet to start."""
+        is_lost = self._elapsed <= self._unnoticed_until
+        return bool(self._pending or self.progress.unstarted or is_lost or self._control_plane.is_busy)
 
-    def run_until_all_end(self) -> None:
-        """Run until each task with a finite lifetime has ended, or nothing can start any more."""
+    def run_past_next_starts(self) -> bool:
+        """Run until a waiting task has started, and no other one for `AFTER`. Return False if none ever will."""
+        earlier = self._last_start
+        self._run_while(lambda: self._last_start == earlier and self.is_waiting, _NEVER)
+        if self._last_start == earlier:
+            return False
+        while self._elapsed < self._last_start + AFTER:
+            self.run_until(api.Duration(self._last_start + AFTER))
+        return True
+
+    def run_until_all_end(self) -> api.Duration:
+        """Run until each task with a finite lifetime has ended, or never can. Return the time of the last end."""
         trace = self._trace
         is_replica = np.array([is_service(kind) for kind in trace.kinds])[trace.kind] & (trace.job == NO_JOB)
         replicas = int((is_replica & (trace.lifetime != ENDLESS) & ~self._rejected).sum())
         self._run_while(
             lambda: bool(self._end_of or self.progress.unstarted) or self._replicas.ended < replicas, _NEVER
         )
+        last_replica = self._replicas.last_end - self._control_plane.events.start
+        return api.Duration(int(self.progress.times.ends.max(initial=last_replica)))
 
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
         while is_open():
@@ -200,7 +219,7 @@ class TracePlayer:
         if end > limit or not (self._pending or self._control_plane.rebalancer is not None):
             return max(end, limit)
         start = self._control_plane.events.start
-        period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period
+        period = min(self._period, REPORT_PERIOD) if self._pending else self._period
         return api.after(start, api.Duration(-(-(end - start) // period) * period))
 
     @property
@@ -315,6 +334,8 @@ class TracePlayer:
                 if change.kind is _UPDATED and type(old) is api.Task and state is not old.status.state:
                     if state is _RUNNING:
                         self._on_running(task)
+                    elif state is _ASSIGNED and not is_move(task):
+                        self._last_start = self._elapsed
                     elif state in FAILED and not task.service_id:
                         lost.append(task)
                 elif task.status.message == PREEMPTED and change.kind is _UPDATED:
@@ -368,20 +389,22 @@ class TracePlayer:
         return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view, count))
 
     def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
-        lifetime = self.progress.start(task_number(name), self._elapsed, speed)
+        now = self._last_start = self._elapsed
+        lifetime = self.progress.start(task_number(name), now, speed)
         if lifetime != ENDLESS:
             end = self._end_of[name] = api.after(self._control_plane.events.now, api.Duration(lifetime))
             heapq.heappush(self._ends, (end, name))
 
     def _set_times(self, number: int, lifetime: int) -> None:
         """Record that a replica runs from now on."""
+        self._last_start = self._elapsed
         self.progress.record_run(number, self._elapsed, lifetime)
 
     def _end(self, until: api.Instant) -> None:
         """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
         events = self._control_plane.events
         ended: list[api.TaskId] = []
-        first = last = self._ends[0][0]
+        last = self._ends[0][0]
         while self._ends and self._ends[0][0] <= until:
             last, name = heapq.heappop(self._ends)
             # A task that was lost continues under another id.
@@ -391,8 +414,6 @@ class TracePlayer:
         events.now = max(events.now, last)
         self._preemptions = 0 if ended else self._preemptions
         self._last_change = max(self._last_change, events.now)
-        if self._pending:
-            self.longest_delay = max(self.longest_delay, events.now - first)
         changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
         if self._submitter is not None:
             for job in dict.fromkeys(map(self._job_of, ended)):
@@ -467,6 +488,8 @@ class TracePlayer:
                 self._cut_at[job] = self._elapsed
                 for name in self._job_tasks[job]:
                     self._end_of.pop(name, None)
+            elif task.id in self._end_of:
+                self._unnoticed_until = self._elapsed + self._control_plane.lost_after + FIRST_REPORT
 
 
 def describe_waiting(cluster: ObservedCluster) -> str:

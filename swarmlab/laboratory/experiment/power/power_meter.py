@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster, power_state
@@ -25,7 +25,7 @@ class PowerMeter:
         self._cpus: Counter[api.NodeId] = Counter()
         self._gpus: Counter[api.NodeId] = Counter()
         self._periods: list[NodePeriod] = []
-        self._boots = 0
+        self._boots: list[api.Duration] = []
         #: Returns the CPU time of a node since the last call, if the workload has usage.
         self.pop_cpu_seconds: Callable[[api.NodeId], float] | None = None
         cluster.is_metered = True
@@ -36,16 +36,16 @@ class PowerMeter:
         for node in self._nodes:
             self._end_period(node)
 
-    def read(self) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
-        """Return the metrics and the periods until now."""
+    def read(self, end: api.Duration) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
+        """Return the metrics and the periods until `end`, which has passed."""
         self.end_periods()
-        periods = tuple(self._periods)
+        periods = _cut(self._periods, end)
         powered = [period for period in periods if period.state in ("on", "booting")]
         off_hours = math.fsum(_hours(period) for period in periods if period.state == "off")
         metrics = {
             "node_hours": math.fsum(map(_hours, powered)),
             "off_share": off_hours / (math.fsum(map(_hours, periods)) or 1.0),
-            "boots": float(self._boots),
+            "boots": float(sum(self._warmup <= at <= end for at in self._boots)),
         }
         if any(PRICE in node.spec.annotations.labels for node in self._nodes.values()):
             metrics["node_cost"] = math.fsum(_hours(period) * float(period.labels.get(PRICE, 0)) for period in powered)
@@ -56,8 +56,8 @@ class PowerMeter:
             new = change.object
             if type(new) is api.Node:
                 self._end_period(new.id)
-                is_boot = power_state(self._nodes[new.id]) == "off" and power_state(new) == "booting"
-                self._boots += is_boot and self._cluster.elapsed >= self._warmup
+                if power_state(self._nodes[new.id]) == "off" and power_state(new) == "booting":
+                    self._boots.append(self._cluster.elapsed)
                 self._nodes[new.id] = new
             elif type(new) is api.Task and (sign := occupancy_change(change)):
                 self._end_period(new.node_id)
@@ -83,6 +83,31 @@ def occupancy_change(change: api.Change) -> int:
     if change.kind is api.ChangeKind.REMOVED:
         return -occupies_node(new)
     return occupies_node(new) - (isinstance(old, api.Task) and occupies_node(old))
+
+
+def describe_late_totals(periods: Sequence[NodePeriod], averaged: api.Duration) -> list[str]:
+    """Return a note if most of a total accrues after the time averages have ended. Energy is a mix of these three."""
+    weights: dict[str, Callable[[NodePeriod], float]] = {
+        "node hours": lambda period: period.state in ("on", "booting"),
+        "CPU and GPU hours": lambda period: period.cpus + period.gpus,
+        "time": lambda _: 1.0,
+    }
+    early_periods = _cut(periods, averaged)
+    for name, weigh in weights.items():
+        early, whole = (sum(_hours(one) * weigh(one) for one in some) for some in (early_periods, periods))
+        if early < whole / 2:
+            horizon = api.format_duration(api.seconds(math.ceil(averaged / api.SECOND)))
+            return [
+                f"Totals such as energy run until the last task ends, and {100 * (1 - early / whole):.1f} % of their "
+                f"{name} accrued after the last arrival or start. To leave that out, set --horizon {horizon}"
+            ]
+    return []
+
+
+def _cut(periods: Sequence[NodePeriod], end: api.Duration) -> tuple[NodePeriod, ...]:
+    last = end / 1e9
+    begun = (period for period in periods if period.start_seconds < last)
+    return tuple(period if period.end_seconds <= last else period._replace(end_seconds=last) for period in begun)
 
 
 def _hours(period: NodePeriod) -> float:
