@@ -57,6 +57,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     worse_seeds: int = 0
     #: Its part in the rule for verdicts: "aim", "harm" or "price"; empty if it has none.
     role: str = ""
+    #: The means that are only lower bounds: "baseline", "candidate", or both.
+    lower_bounds: tuple[str, ...] = ()
 
     @property
     def gain(self) -> float:

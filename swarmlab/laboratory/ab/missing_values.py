@@ -1,4 +1,4 @@
-"""Custom metrics that an arm cannot compute: it has no value then, never a false 0."""
+"""Metrics of which an arm has no value, or only a lower bound. Neither counts as a result."""
 
 from collections.abc import Collection, Mapping
 from itertools import chain
@@ -9,8 +9,13 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version
+from swarmlab.laboratory.experiment.measures import MAKESPAN
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
 
+#: A value of `Comparison.basis`.
+LOWER_BOUND = "lower bound"
+#: The verdicts of a metric and of a gate.
+_LOSSES = (WORSE, "failed")
 _REMEDY = "Collect such state in swarmlab_observe, which is called in all arms"
 
 
@@ -39,6 +44,31 @@ def find_stateful(outcomes: Mapping[str, Mapping[int, RunResult]], owners: Mappi
 def describe_stateful(name: str, arm: Arm) -> str:
     """Return why an arm without the plugin lacks such a metric."""
     return f"{name} has no value for {arm.label}, since it reads the state of a hook that decides. {_REMEDY}"
+
+
+def judge_lower_bounds(comparison: Comparison, runs: RunPairs) -> Comparison:
+    """Return the comparison with a makespan of unfinished work marked. That proves only a loss to finished work."""
+    arms = zip(("baseline", "candidate"), zip(*runs, strict=True), strict=False)
+    bounded = tuple(arm for arm, own in arms if any(run.is_lower_bound(MAKESPAN) for run in own))
+    old = next((effect for effect in comparison.effects if effect.metric == MAKESPAN), None)
+    if old is None or not bounded:
+        return comparison
+    proofs = () if "baseline" in bounded else _LOSSES
+    new = replace(old, lower_bounds=bounded, verdict=old.verdict if old.verdict in proofs else INCONCLUSIVE)
+    gates = []
+    for gate, figure in zip(comparison.gates, comparison.gate_figures, strict=True):
+        is_void = figure.effect.metric == MAKESPAN and gate.verdict not in proofs
+        gates.append(replace(gate, verdict=INCONCLUSIVE) if is_void else gate)
+    decides = tuple(gates) != comparison.gates if gates else new.counts
+    effects = tuple(new if effect is old else effect for effect in comparison.effects)
+    comparison = replace(comparison, effects=effects, gates=tuple(gates))
+    verdicts = {gate.verdict for gate in gates} or {effect.verdict for effect in comparison.judged}
+    has_loss = comparison.undone or not verdicts.isdisjoint(_LOSSES)
+    if not decides or (comparison.verdict == WORSE and has_loss):
+        return comparison
+    who = "both arms leave" if len(bounded) > 1 else f"the {bounded[0]} leaves"
+    reason = f"{who} work unfinished, so the makespan is only a lower bound"
+    return replace(comparison.with_verdict(INCONCLUSIVE, reason, LOWER_BOUND), seeds_needed=0)
 
 
 def judge_missing_values(

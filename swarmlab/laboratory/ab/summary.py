@@ -327,10 +327,16 @@ def _order_by_change(effect: MetricChange) -> float:
     return -abs(effect.change) if effect.change is not None else float("-inf")
 
 
+def mark_bound(text: str, effect: MetricChange, arm: str) -> str:
+    """Return the text of the mean of "baseline" or "candidate", with a sign if it is a lower bound."""
+    return f">= {text}" if arm in effect.lower_bounds else text
+
+
 def describe_change(effect: MetricChange) -> str:
     """Return the change of a metric in words, such as `move count is 12 instead of 3`."""
     info = metric_info(effect.metric, is_own=effect.is_own)
     new, old = format_apart(info.factor * effect.candidate, info.factor * effect.baseline)
+    new, old = mark_bound(new, effect, "candidate"), mark_bound(old, effect, "baseline")
     contrast = "in both arms" if new == old else f"instead of {old}{info.unit}"
     return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} {contrast}"
 

@@ -12,7 +12,13 @@ from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describ
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, compare_arms, require_direction
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
-from swarmlab.laboratory.ab.missing_values import describe_stateful, find_stateful, judge_missing_values
+from swarmlab.laboratory.ab.missing_values import (
+    LOWER_BOUND,
+    describe_stateful,
+    find_stateful,
+    judge_lower_bounds,
+    judge_missing_values,
+)
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.regression import UNJUDGED, count_effective, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
@@ -331,6 +337,7 @@ class Trial:
                 zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
             ),
         )
+        comparison = judge_lower_bounds(comparison, runs)
         if comparison.identical and baseline is first:
             comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
@@ -358,7 +365,7 @@ class Trial:
             comparison = judge_version(comparison, runs, self._stateful, needs_objective=needs, is_accepted=accepts)
         if overruled := self._overrule(baseline.name, candidate.name, comparison):
             comparison = overruled
-        elif comparison.basis == UNJUDGED:
+        elif comparison.basis in (UNJUDGED, LOWER_BOUND):
             comparison = with_headline(comparison, describe_objection(comparison, baseline.label, ""))
         else:
             summary = verdict_sentence(

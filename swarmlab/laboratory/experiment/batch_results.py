@@ -11,6 +11,7 @@ from swarmlab.control_plane.virtual.simulation import (
     ObservedCluster,
 )
 from swarmlab.laboratory.experiment.job_metrics import (
+    NOT_STARTED,
     TaskTimes,
     count_waiting,
     job_metrics,
@@ -19,6 +20,7 @@ from swarmlab.laboratory.experiment.job_metrics import (
     user_results,
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, unfinished_metrics
+from swarmlab.laboratory.experiment.measures import MAKESPAN
 from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
 from swarmlab.laboratory.experiment.run_notes import (
     list_queue_notes,
@@ -67,7 +69,9 @@ def _with_metrics(
     metrics |= unfinished_metrics(trace, times, capacity, now, is_cut=is_cut)
     metrics |= user_metrics(users)
     classes = class_results(trace, times, capacity, warmup, now, is_cut=is_cut)
-    return replace(result, metrics=metrics, users=users, classes=classes)
+    is_open = ((times.ends == NOT_STARTED) & (times.cancelled == NOT_STARTED)) | (is_cut & (times.ends > now))
+    bounds = (MAKESPAN,) if (is_open & times.is_work & (trace.at >= warmup) & (trace.at <= now)).any() else ()
+    return replace(result, metrics=metrics, users=users, classes=classes, lower_bounds=bounds)
 
 
 def _describe_waiting(trace: Trace, waiting: int, *, has_ended: bool) -> Iterator[str]:

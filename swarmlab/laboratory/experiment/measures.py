@@ -18,6 +18,7 @@ ESTIMATES = ("compaction", "inflation")
 DENSITY = "imbalance_density"
 #: The number of tasks that violate a hard rule. Only runs with hard affinity have it.
 VIOLATIONS = "hard_violations"
+MAKESPAN = "makespan_seconds"
 #: Metrics that are neither better nor worse if they are higher.
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.

@@ -86,6 +86,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     aims: ArmAims | None = None
     has_outages: bool | None = None
     failed_estimates: tuple[str, ...] = ()
+    lower_bounds: tuple[str, ...] | None = None
 
 
 def _to_shared_fields(source: Manifest | RunResult) -> dict[str, Any]:

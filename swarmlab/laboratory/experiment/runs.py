@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.laboratory.experiment.measures import MAKESPAN
 from swarmlab.laboratory.traces.notes import (
     ABOUT_INPUT,
     ABOUT_PLACEMENT,
@@ -332,12 +333,20 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     measured_by: Mapping[str, str] = field(default_factory=dict)
     #: None in results of earlier versions.
     aims: ArmAims | None = None
+    #: Metrics whose true values may be higher, since work was not finished; None in results of earlier versions.
+    lower_bounds: tuple[str, ...] | None = None
     #: Estimates that have failed. The notes say why.
     failed_estimates: tuple[str, ...] = ()
     #: Whether the estimates took most of a long run. That depends on the machine, so it is no note.
     has_slow_estimates: bool = False
     #: Likewise, a sentence for each filter or score that has slowed it down, with the line that prevents a shortcut.
     slow_hooks: tuple[str, ...] = ()
+
+    def is_lower_bound(self, metric: str) -> bool:
+        """Return whether the metric is one of `lower_bounds`, also in a result of an earlier version."""
+        if self.lower_bounds is None:
+            return metric == MAKESPAN and bool(self.metrics.get("unfinished_work")) and not self.metrics.get("rejected")
+        return metric in self.lower_bounds
 
     def with_notes(self, *, before: Iterable[Note] = (), after: Iterable[Note] = ()) -> "RunResult":
         """Return a copy with further notes, also in the fields that have only their texts."""

@@ -24,8 +24,8 @@ from swarmlab.laboratory.reports.report_text import (
     describe_arm,
     describe_conditions,
     describe_verdict,
+    format_arm,
     format_change,
-    format_number,
     format_recorded,
     largest_groups,
     list_winner_commands,
@@ -318,7 +318,7 @@ def _table(effects: Sequence[MetricChange]) -> str:
 
 def _figures(effect: MetricChange) -> str:
     """Return the cells below `_FIGURES`."""
-    texts = (format_number(effect.baseline), format_number(effect.candidate), escape(format_change(effect)))
+    texts = (format_arm(effect, "baseline"), format_arm(effect, "candidate"), escape(format_change(effect)))
     return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
 
 

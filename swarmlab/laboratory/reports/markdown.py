@@ -16,6 +16,7 @@ from swarmlab.laboratory.reports.report_text import (
     describe_arm,
     describe_conditions,
     describe_verdict,
+    format_arm,
     format_change,
     format_number,
     format_recorded,
@@ -126,7 +127,7 @@ def _table(effects: Sequence[MetricChange]) -> list[str]:
     if not effects:
         return []
     rows = [
-        f"| {_escaped(effect.metric)} | {format_number(effect.baseline)} | {format_number(effect.candidate)} "
+        f"| {_escaped(effect.metric)} | {format_arm(effect, 'baseline')} | {format_arm(effect, 'candidate')} "
         f"| {format_change(effect)} | {SIGNS.get(effect.verdict, '')} {effect.verdict} |"
         for effect in effects
     ]

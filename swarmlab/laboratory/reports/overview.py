@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.aims import GENERAL_AIMS, RunMeasures, find_levels
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import needs_normality
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.summary import describe_change, join_texts, summary_lines
+from swarmlab.laboratory.ab.summary import describe_change, join_texts, mark_bound, summary_lines
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
@@ -240,7 +240,7 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
     def to_row(title: str, shown: MetricChange, cells: Sequence[ResultCell], unit: str = "") -> ResultRow:
         """Return the row with the cells of the baselines before those of the candidates."""
         means = {
-            one.baseline: f"{format_number(effect.baseline)}{unit}" if unit else _format_value(effect, effect.baseline)
+            one.baseline: f"{format_number(effect.baseline)}{unit}" if unit else _format_value(effect, "baseline")
             for one in report.all_comparisons
             for effect in (*one.effects, *one.waits)
             if effect.metric == shown.metric
@@ -252,7 +252,7 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
     for text, first in _merge(figures).items():
         cells = [
             ResultCell(
-                _format_value(one.effect, one.effect.candidate),
+                _format_value(one.effect, "candidate"),
                 format_gate_figure(one),
                 _GATE_WORDS.get(one.verdict, one.verdict),
             )
@@ -303,7 +303,7 @@ def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
     scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
     verdict = effect.verdict if effect.counts and decides else ""
     change = format_change(shown := replace(effect, **scaled))
-    return ResultCell(_format_value(effect, effect.candidate), change, verdict, _format_range(shown))
+    return ResultCell(_format_value(effect, "candidate"), change, verdict, _format_range(shown))
 
 
 def _format_range(effect: MetricChange) -> str:
@@ -320,9 +320,9 @@ def _format_range(effect: MetricChange) -> str:
     return f"{'..'.join(ends)}%"
 
 
-def _format_value(effect: MetricChange, value: float) -> str:
+def _format_value(effect: MetricChange, arm: str) -> str:
     info = metric_info(effect.metric, is_own=effect.is_own)
-    return f"{format_number(info.factor * value)}{info.unit}"
+    return mark_bound(f"{format_number(info.factor * getattr(effect, arm))}{info.unit}", effect, arm)
 
 
 def list_notes(report: TrialReport) -> list[str]:

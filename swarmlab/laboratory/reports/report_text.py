@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUS
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
-from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.ab.summary import join_texts, mark_bound
 from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.notes import (
@@ -55,11 +55,16 @@ def format_mean(mean: float | None, interval: tuple[float, float] | None, sign: 
 
 def format_values(effect: MetricChange) -> str:
     """Format the means of both arms as `0.05 to 88.7`."""
-    return f"{format_number(effect.baseline)} to {format_number(effect.candidate)}"
+    return f"{format_arm(effect, 'baseline')} to {format_arm(effect, 'candidate')}"
 
 
 def _is_huge(effect: MetricChange) -> bool:
     return abs(effect.change or 0.0) >= _HUGE_CHANGE
+
+
+def format_arm(effect: MetricChange, arm: str) -> str:
+    """Return the mean of "baseline" or "candidate"."""
+    return mark_bound(format_number(getattr(effect, arm)), effect, arm)
 
 
 def format_change(effect: MetricChange) -> str:

@@ -21,6 +21,7 @@ from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
     describe_conditions,
+    format_arm,
     format_change,
     format_number,
     format_recorded,
@@ -50,8 +51,8 @@ def _describe_reason(comparison: Comparison) -> str:
 
 EFFECTS: tuple[Column[MetricChange], ...] = (
     Column("METRIC", lambda effect: effect.metric),
-    Column("BASE", lambda effect: format_number(effect.baseline)),
-    Column("NEW", lambda effect: format_number(effect.candidate)),
+    Column("BASE", lambda effect: format_arm(effect, "baseline")),
+    Column("NEW", lambda effect: format_arm(effect, "candidate")),
     Column("CHANGE", format_change),
     Column("VERDICT", lambda effect: effect.verdict, style=lambda text: _STYLES.get(text, "")),
     Column("BETTER", lambda effect: effect.better, wide=True),

@@ -311,6 +311,11 @@ def _show_regret(regret: "Regret") -> None:
     print(f"{'regret:':<14} {sums} ({regret.objective}; {judged}{left}; worst {regret.worst:.1%})")
 
 
+def format_metric(result: "RunResult", name: str) -> str:
+    """Return the value of a metric, with a sign if it is a lower bound."""
+    return (">= " if result.is_lower_bound(name) else "") + format_figure(result.metrics[name])
+
+
 def format_figure(value: float) -> str:
     """Return a number as text: whole numbers with commas, others with four significant digits."""
     return f"{value:,.0f}" if value == round(value) or abs(value) >= 10_000 else f"{value:.4g}"
@@ -331,6 +336,7 @@ def _show(
         "run": outcome.run,
         "metrics": {**metrics, **dict.fromkeys(outcome.failed_estimates)},
         **({"recorded": recorded} if recorded else {}),
+        "lower_bounds": outcome.lower_bounds or (),
         "log_sha256": outcome.log_sha256,
         "notes": outcome.notes,
         "held_back": outcome.held_back,
@@ -345,7 +351,7 @@ def _show(
     )
     columns: tuple[Column[tuple[str, float]], ...] = (
         Column("METRIC", lambda metric: metric[0]),
-        Column("VALUE", lambda metric: format_figure(metric[1])),
+        Column("VALUE", lambda metric: format_metric(outcome, metric[0])),
         *([in_log] if recorded else []),
         Column("BETTER", lambda metric: better_direction(metric[0], outcome.directions)),
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
-from swarmlab.cli.laboratory.sim.commands import format_figure
+from swarmlab.cli.laboratory.sim.commands import format_metric
 from swarmlab.cli.output.formats import print_line, show_data, write_file
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
@@ -91,8 +91,7 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
     from swarmlab.laboratory.experiment.measures import better_direction
 
     metrics = [
-        (name, *(format_figure(run.metrics[name]) if name in run.metrics else "" for run in runs.values()))
-        for name in names
+        (name, *(format_metric(run, name) if name in run.metrics else "" for run in runs.values())) for name in names
     ]
     facts = [
         ("strategy", *(run.run.strategy for run in runs.values())),
