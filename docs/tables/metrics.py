@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.experiment.measures import metric_info
 from tables.markdown import table
 
 PAGE = Path(__file__).resolve().parents[1] / "reference/metrics.md"
@@ -18,5 +18,5 @@ def directions() -> str:
         if not info.better and not info.text:
             raise ValueError(f"{PAGE.name} defines {name!r}, wanted: a metric of simulations")
         floor = f"{info.floor or 0:g}" if info.better else ""
-        rows.append((f"`{name}`", describe_metric(name), info.better, floor))
+        rows.append((f"`{name}`", metric_info(name).text, info.better, floor))
     return table(("metric", "name in reports", "better", "smallest relevant difference"), rows)

@@ -46,7 +46,7 @@ from boards.arms import (
     node_tasks,
     placements,
 )
-from swarmlab.laboratory.experiment.measures import OVERLOAD, describe_metric
+from swarmlab.laboratory.experiment.measures import OVERLOAD, metric_info
 
 RUN = "run=${run:doublequote}"
 ARMS = f"{RUN},{CHOSEN}"
@@ -163,7 +163,7 @@ def _judged_variable() -> QueryVariable:
         "$1",
         "measure",
     )
-    named = _by_label(named, "name", "measure", {measure: describe_metric(measure) for measure in _SHARES})
+    named = _by_label(named, "name", "measure", {measure: metric_info(measure).text for measure in _SHARES})
     named = _by_label(named, "name", "description", {".*, the (.*)": "$1"})
     found = first_of(stored("swarmlab_experiment_chart_position", RUN), named)
     variable = ordered_variable("measure", "Metric", f"sort(min by (measure, name) ({found}))", "measure")

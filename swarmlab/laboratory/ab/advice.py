@@ -12,7 +12,6 @@ from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport, lacks_failures
-from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
 from swarmlab.plugin import Catalog
@@ -149,7 +148,7 @@ def _explain_same(comparison: Comparison) -> str:
         )
         return f"Each judged metric has the same mean in both arms, {how}."
     nearest = max(changed, key=_share_of_floor)
-    info = metric_info(nearest.metric, is_own=nearest.is_own)
+    info = nearest.info
     least = f"{format_amount(info.factor * nearest.floor)}{info.unit}"
     return f"At most, {describe_change(nearest)}; only a significant change of {least} or more would count."
 

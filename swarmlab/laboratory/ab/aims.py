@@ -11,9 +11,9 @@ from swarmlab.laboratory.experiment.measures import (
     DENSITY,
     EXCESS,
     LOST_WORK,
-    better_direction,
     expand_metric,
     has_jobs,
+    metric_info,
 )
 from swarmlab.laboratory.experiment.runs import ArmAims
 
@@ -44,7 +44,7 @@ GENERAL_AIMS = {
     ),
     "pack": _GeneralAim("dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),
 }
-#: First words of the metrics above that describe the load as a share.
+#: Kinds of the metrics above that describe the load as a share.
 SHARES_OF_AIMS = ("imbalance", "headroom", "packing")
 #: The aim of a workload with jobs. Shares of the cluster would punish jobs that run faster.
 JOB_TIMES = ("completion_seconds_mean:lower", "slowdown_mean:lower")
@@ -95,7 +95,8 @@ def choose_aim(baseline: ArmAims, candidate: ArmAims, runs: RunMeasures, usual: 
     def create(found: Sequence[tuple[str, str]], source: Literal["declared", "assumed"]) -> Aim:
         names = tuple(dict.fromkeys(aim for _, aim in found))
         # An aim about the load says nothing about the jobs that wait for it.
-        is_about_load = any(name.startswith((*GENERAL_AIMS, *SHARES_OF_AIMS, "fragmentation")) for name in names)
+        kinds = {metric_info(name.partition(":")[0]).kind for name in names}
+        is_about_load = not kinds.isdisjoint((*GENERAL_AIMS, *SHARES_OF_AIMS, "fragmentation"))
         return Aim(
             names=names,
             beside=times if is_about_load else (),
@@ -122,7 +123,7 @@ def require_known_aims(plugins: Mapping[str, str], metrics: Collection[str]) -> 
     """Raise InvalidSpec unless the metrics of a run show the aim of each plugin."""
     for plugin, aim in plugins.items():
         if not find_levels(aim, RunMeasures(metrics, {}, {})):
-            directed = [f"{name}:{better_direction(name) or 'lower'}" for name in metrics if name not in ADVISORY]
+            directed = [f"{name}:{metric_info(name).better or 'lower'}" for name in metrics if name not in ADVISORY]
             near = get_close_matches(aim, [*GENERAL_AIMS, *directed], n=1)
             raise api.InvalidSpec(f"{plugin} declares aim = {aim!r}, {_WANTED}{api.did_you_mean(near)}")
 

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import join_texts
-from swarmlab.laboratory.experiment.measures import describe_metric
 
 #: {verdict: how a candidate stands to a baseline}, the worst first.
 _RELATIONS = {WORSE: "worse than", INCONCLUSIVE: "inconclusive against", SAME: "no worse than", BETTER: "better than"}
@@ -34,7 +33,7 @@ def describe_strongest(comparison: Comparison) -> str:
     if not effects:
         return ""
     best = [one.baseline for one, own in zip(ranked, effects, strict=True) if own.baseline == effects[0].baseline]
-    metric = describe_metric(effects[0].metric, is_own=effects[0].is_own)
+    metric = effects[0].info.text
     return f"Strongest baseline by {metric}: {join_texts(best)}{' (tied)' if best[1:] else ''}."
 
 

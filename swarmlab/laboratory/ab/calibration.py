@@ -19,7 +19,7 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, SAME, WORSE, MetricCha
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.backends import Backend, JobResult, RunJob
-from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.laboratory.experiment.measures import measure_of, metric_info
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 
@@ -45,7 +45,7 @@ MOVERS = {
     for effect, name in (("gain", "Relieve"), ("loss", "Crowd"))
 }
 #: Metrics that are made worse, as far as their values allow it.
-_WORSENED = ("pending_seconds_p99", "allocation", "fragmentation", "restarts", "moves", "unplaced")
+_WORSENED = {"pending_seconds_p99", "allocation", "fragmentation", "restarts", "moves", "unplaced"}
 _ARMS = Arm(name="baseline", strategy=""), Arm(name="candidate", strategy="")
 
 
@@ -149,7 +149,11 @@ def calibrate(pairs: Sequence[Pair], *, seeds: int, comparisons: int, change: fl
     for metric in pairs[0][0].metrics:
         measure = measure_of(metric)
         mean = sum(one.metrics[metric] for one, _ in pairs) / len(pairs)
-        if measure is None or not metric.startswith(_WORSENED) or change * abs(mean) <= measure.floor:
+        if (
+            measure is None
+            or _WORSENED.isdisjoint((metric, metric_info(metric).kind))
+            or change * abs(mean) <= measure.floor
+        ):
             continue
         factor = 1 + change if measure.better == "lower" else 1 - change
         hits = 0

@@ -12,7 +12,7 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
-from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices, metric_info
+from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices
 from swarmlab.laboratory.experiment.runs import JobClassResult, RunResult
 
 #: Results of (baseline, candidate) for each seed.
@@ -35,8 +35,8 @@ _WATCHED = (
     ("preemptions",),
     ("overloaded_time",),
 )
-#: First words of the metrics that a short start improves.
-_UNTIL_A_START = ("wait", "pending")
+#: Kinds of the metrics that a short start improves.
+_UNTIL_A_START = ("wait", "waiting", "pending")
 
 
 def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
@@ -61,7 +61,7 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
         losses = [effect for effect in losses if not (effect.counts and effect.verdict == WORSE)]
     clauses = list(map(describe_change, losses))
     queued, preemptions = effects.get("queued_seconds_mean"), effects.get("preemptions")
-    counts_starts = any(effect.metric.startswith(_UNTIL_A_START) for effect in comparison.judged)
+    counts_starts = any(effect.info.kind in _UNTIL_A_START for effect in comparison.judged)
     if counts_starts and queued and queued not in losses and preemptions and preemptions.difference > 0:
         clauses.append(f"with the waits after preemptions {describe_change(queued)}")
     return (*clauses, *_describe_classes(pairs))
@@ -101,7 +101,7 @@ def describe_obstacles(arm: str, runs: Sequence[RunResult]) -> Iterator[str]:
 
 def _is_much_worse(effect: MetricChange, pairs: RunPairs) -> bool:
     name = effect.metric
-    least = _LEAST_SECONDS if "seconds" in name else metric_info(name).floor or 0.0
+    least = _LEAST_SECONDS if effect.info.unit == " s" else effect.info.floor or 0.0
     return (
         effect.candidate >= _METRIC_FACTOR * effect.baseline
         and effect.difference >= least

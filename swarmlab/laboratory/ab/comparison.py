@@ -41,12 +41,10 @@ from swarmlab.laboratory.experiment.measures import (
     ESTIMATES,
     UNDONE_WORK,
     Measure,
-    better_direction,
     find_metric,
     has_jobs,
     hidden_prices,
     metric_info,
-    metric_order,
 )
 from swarmlab.laboratory.experiment.runs import ArmAims
 
@@ -265,7 +263,7 @@ class _MetricRoles:
         first = pairs[0][0]
         # Runs of another version may lack a metric, which then cannot be compared.
         shared = [name for name in first if all(name in metrics for pair in pairs for metrics in pair)]
-        self.shared, self._own = sorted(shared, key=metric_order), rules.directions
+        self.shared, self._own = sorted(shared, key=lambda name: metric_info(name).order), rules.directions
         runs = RunMeasures(self.shared, rules.directions, rules.measured_by)
         #: {metric: the direction that the aim gives it; empty: its usual one}
         self._directions = {find_metric(one.name, first): one.better for one in rules.measures}
@@ -286,7 +284,7 @@ class _MetricRoles:
                 if "nodes_used" in _flatten([levels]):
                     self._directions["nodes_used"] = "lower"
                 if all(old.get("moves") == new.get("moves") for old, new in pairs):
-                    self._coarse.update(one for one in _flatten([levels]) if one.startswith(SHARES_OF_AIMS))
+                    self._coarse.update(one for one in _flatten([levels]) if metric_info(one).kind in SHARES_OF_AIMS)
             harms, prices = list_harms(has_jobs=has_jobs(first)), PRICES
             # A further measure must not turn the same useful moves into a loss.
             self.side_effects = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
@@ -298,12 +296,13 @@ class _MetricRoles:
 
     def find_measure(self, name: str) -> Measure | None:
         """Return the rule for a metric, if it has a direction. Raises InvalidSpec if a named one has none."""
-        better = self._directions.get(name) or better_direction(name, self._own)
+        info = metric_info(name, self._own.get(name))
+        better = self._directions.get(name) or info.better
         if name in self._directions:
             require_direction(name, better)
         if name in ADVISORY or not better:
             return None
-        floor = _LEAST_SHARE if name in self._coarse else metric_info(name, is_own=name in self._own).floor
+        floor = _LEAST_SHARE if name in self._coarse else info.floor
         return Measure(name, better, floor or 0.0)
 
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:

@@ -18,7 +18,7 @@ from swarmlab.laboratory.ab.intervals import (
     intervals,
     rare_interval,
 )
-from swarmlab.laboratory.experiment.measures import Measure
+from swarmlab.laboratory.experiment.measures import Measure, MetricInfo, metric_info
 
 #: Metrics of (baseline, candidate) for each seed, in order.
 MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
@@ -59,6 +59,11 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     role: str = ""
     #: The means that are only lower bounds: "baseline", "candidate", or both.
     lower_bounds: tuple[str, ...] = ()
+
+    @property
+    def info(self) -> MetricInfo:
+        """The meaning of the metric."""
+        return metric_info(self.metric, self.better if self.is_own else None)
 
     @property
     def gain(self) -> float:

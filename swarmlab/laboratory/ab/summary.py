@@ -13,10 +13,7 @@ from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
 from swarmlab.laboratory.experiment.measures import (
     ADVISORY,
     ESTIMATES,
-    describe_metric,
     has_jobs,
-    metric_family,
-    metric_info,
 )
 
 #: Maximum number of metrics in the sentence. The tables have the others.
@@ -124,14 +121,10 @@ def _suggest_metric(comparison: Comparison) -> tuple[str, str]:
     """Return the metric with the largest gain outside the verdict, if there is a great one, and a sentence about it."""
     if any(effect.role == "harm" and effect.counts and effect.verdict == WORSE for effect in comparison.effects):
         return "", ""  # The flag would hide the harm.
-    judged = {metric_family(effect.metric) for effect in comparison.effects if effect.role}
+    judged = {effect.info.family for effect in comparison.effects if effect.role}
     gains = []
     for effect in comparison.effects:
-        if (
-            effect.role
-            or effect.metric in (*ADVISORY, *ESTIMATES)
-            or (metric_family(effect.metric) in judged and not effect.is_own)
-        ):
+        if effect.role or effect.metric in (*ADVISORY, *ESTIMATES) or effect.info.family in judged:
             continue
         is_great = effect.difference and (effect.change is None or abs(effect.change) >= _GREAT_CHANGE)
         # These have no direction, and so no verdict.
@@ -223,7 +216,7 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
 def _describe_doubt(comparison: Comparison) -> str:
     """Return a clause with the metrics whose loss is not ruled out."""
     doubts = [effect for effect in comparison.judged if effect.metric in comparison.open_losses]
-    names = _list_some([describe_metric(effect.metric, is_own=effect.is_own) for effect in doubts])
+    names = _list_some([effect.info.text for effect in doubts])
     text = f"a loss in {names or 'the judged metrics'} is not ruled out"
     if doubts and all(effect.rare_seeds for effect in doubts):
         text += f", since only {max(effect.rare_seeds for effect in doubts)} of {comparison.seeds} runs differ"
@@ -276,12 +269,12 @@ def describe_possible_loss(comparison: Comparison) -> str:
         (one, *((one.change_high, one.high) if one.better == "lower" else (one.change_low, one.low))) for one in effects
     ]
     effect, share, amount = max(ends, key=lambda end: (end[2] is not None, math.inf if end[1] is None else abs(end[1])))
-    name, info = describe_metric(effect.metric, is_own=effect.is_own), metric_info(effect.metric, is_own=effect.is_own)
+    name, info = effect.info.text, effect.info
     if amount is None:
         return f"Too few seeds differ to bound the loss: {name} is worse at {effect.worse_seeds} of {comparison.seeds}."
     unit = " percentage points" if info.unit == " %" else info.unit
     size = f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{unit}"
-    unbounded = [describe_metric(one.metric, is_own=one.is_own) for one, _, end in ends if end is None]
+    unbounded = [one.info.text for one, _, end in ends if end is None]
     rest = f" Too few seeds differ to bound {_list_some(unbounded)}." if unbounded else ""
     return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"
 
@@ -319,7 +312,7 @@ def _select_changes(effects: Sequence[MetricChange]) -> list[MetricChange]:
     """Return one metric of each kind, at most `_METRICS`, custom metrics and the largest changes first."""
     kinds: dict[str, MetricChange] = {}
     for effect in sorted(effects, key=lambda one: (not one.is_own, _order_by_change(one))):
-        kinds.setdefault(effect.metric.partition("_")[0], effect)
+        kinds.setdefault(effect.info.kind, effect)
     return list(kinds.values())[:_METRICS]
 
 
@@ -334,11 +327,11 @@ def mark_bound(text: str, effect: MetricChange, arm: str) -> str:
 
 def describe_change(effect: MetricChange) -> str:
     """Return the change of a metric in words, such as `move count is 12 instead of 3`."""
-    info = metric_info(effect.metric, is_own=effect.is_own)
+    info = effect.info
     new, old = format_apart(info.factor * effect.candidate, info.factor * effect.baseline)
     new, old = mark_bound(new, effect, "candidate"), mark_bound(old, effect, "baseline")
     contrast = "in both arms" if new == old else f"instead of {old}{info.unit}"
-    return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} {contrast}"
+    return f"{effect.info.text} is {new}{info.unit} {contrast}"
 
 
 def format_apart(new: float, old: float) -> tuple[str, str]:

@@ -47,7 +47,7 @@ from swarmlab.laboratory.ab.trial_report import (
 )
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
 from swarmlab.laboratory.experiment.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.measures import ADVISORY, better_direction, find_metric
+from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 from swarmlab.laboratory.traces.notes import (
@@ -219,7 +219,7 @@ class Trial:
                 find_metric(name, result.metrics)
             for measure in self.plan.rules.measures:
                 name = find_metric(measure.name, result.metrics)
-                require_direction(name, measure.better or better_direction(name, result.directions))
+                require_direction(name, measure.better or result.describe(name).better)
             if result.aims and not self.plan.rules.named_metrics:
                 own = result.reasons.unequal_measures if result.reasons else {}
                 require_known_aims(result.aims.plugins, [*result.metrics, *own])

@@ -2,17 +2,23 @@
 
 from collections.abc import Callable, Mapping
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.control_plane.manager.meter import NodeLoads
 from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTimer
 from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 
 #: Samples of a run: more than a dashboard has columns.
 SAMPLES = 240
 #: Limits of the interval: the smallest step of the dashboards, and their step for ranges of 100 to 700 days.
 _SHORTEST, _LONGEST = api.seconds(5), 24 * api.HOUR
+#: Returns the used shares of the nodes at an instant. The history has only the means of past periods.
+ReadShares = Callable[[api.Instant], Mapping[str, tuple[float, float]]]
 
 
 def sample_interval(end: api.Duration) -> api.Duration:
@@ -20,32 +26,35 @@ def sample_interval(end: api.Duration) -> api.Duration:
     return api.Duration(min(max(_SHORTEST, -(-end // (SAMPLES * api.SECOND)) * api.SECOND), _LONGEST))
 
 
-class ArmRecorder:
+class ArmRecorder(Meter):
     """Samples a cluster, which has not begun to run. This does not affect the run.
 
     Without `every`, the interval follows from the planned duration `end`. If the run lasts much longer, every second
     sample is dropped and the interval doubles.
     """
 
-    def __init__(self, cluster: ObservedCluster, end: api.Duration, every: api.Duration | None = None) -> None:
-        self._cluster = cluster
-        #: Returns the used shares of the nodes at an instant. The history has only the means of past periods.
-        self.read_shares: Callable[[api.Instant], Mapping[str, tuple[float, float]]] | None = None
+    def __init__(
+        self,
+        cluster: ObservedCluster,
+        end: api.Duration,
+        every: api.Duration | None = None,
+        read_shares: ReadShares | None = None,
+    ) -> None:
+        self._cluster, self._read_shares = cluster, read_shares
         self._samples: dict[float, ArmSample] = {}
-        self._ended: dict[float, ArmSample] = {}
+        #: {seconds since 1970: sample} until `mark_end`. The last one is of that time.
+        self.ended: dict[float, ArmSample] = {}
         self._timer = SampleTimer(cluster, every or sample_interval(end), self._sample if every else self._thin_sample)
         self._sample(cluster.events.now)
 
     def mark_end(self) -> None:
-        """Let the samples end now, unless this is called again."""
         self._timer.catch_up()
         now = self._cluster.events.now
-        self._ended = self._samples | {_to_key(now): self._read(now)}
+        self.ended = self._samples | {_to_key(now): self._read(now)}
 
-    def finish(self) -> dict[float, ArmSample]:
-        """Return {seconds since 1970: sample} until the last `mark_end`. The last one is of that time."""
+    def finish(self, result: RunResult) -> RunResult:
         self._timer.finish()
-        return self._ended
+        return replace(result, samples=tuple(self.ended.items()))
 
     def _thin_sample(self, at: api.Instant) -> None:
         self._sample(at)
@@ -59,9 +68,8 @@ class ArmRecorder:
     def _read(self, at: api.Instant) -> ArmSample:
         cluster = self._cluster
         columns, view = cluster.placement()
-        used = (
-            self.read_shares(at) if self.read_shares else LatestUsage(cluster.host.usage_history, view, at).node_shares
-        )
+        history = cluster.host.usage_history
+        used = self._read_shares(at) if self._read_shares else LatestUsage(history, view, at).node_shares
         loads = NodeLoads(columns, find_unusable_nodes(cluster.current_view()))
         return loads.arm_sample(view, used, waiting=cluster.count_waiting(), moves=cluster.moves)
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import numpy as np
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.control_plane.virtual.simulation import (
     ObservedCluster,
@@ -20,8 +21,9 @@ from swarmlab.laboratory.experiment.job_metrics import (
     user_results,
 )
 from swarmlab.laboratory.experiment.job_outcomes import class_results, unfinished_metrics
-from swarmlab.laboratory.experiment.measures import MAKESPAN
-from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
+from swarmlab.laboratory.experiment.measures import MAKESPAN, Period
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.run_notes import (
     list_queue_notes,
 )
@@ -36,42 +38,44 @@ from swarmlab.laboratory.traces.trace import (
 )
 
 
-def with_batch_results(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster: ObservedCluster) -> RunResult:
-    """Return the result with the metrics of batch work, the notes about them, and the jobs."""
-    run, progress = result.run, player.progress
-    notes = [*list_queue_notes(cluster.host), *to_notes(NoteCode.RUN, cluster.host.failed_observers.values())]
-    progress.close_sizes(cluster.elapsed)
-    jobs, periods = job_results(trace, progress.times, cluster.elapsed, progress.job_nodes)
-    is_cut = bool(run.horizon) or result.done < 1
-    texts = list[str]()
-    if waiting := count_waiting(trace, progress.times, cluster.elapsed):
-        has_ended = result.done < 1 or cluster.elapsed == run.horizon
-        texts += _describe_waiting(trace, waiting, has_ended=has_ended)
-    texts += _describe_stops(run, trace, progress.times)
-    result = replace(result, jobs=jobs, periods=periods).with_notes(after=[*notes, *to_notes(NoteCode.METRIC, texts)])
-    return _with_metrics(result, trace, progress.times, cluster, is_cut=is_cut)
+class WorkMeter(Meter):
+    """Reads the starts and ends that the player has recorded."""
 
+    period = Period.STARTS
 
-def _with_metrics(
-    result: RunResult, trace: Trace, times: TaskTimes, cluster: ObservedCluster, *, is_cut: bool
-) -> RunResult:
-    warmup, now = result.run.warmup, cluster.elapsed
-    capacity: Counter[str] = Counter()
-    for node in cluster.view.nodes():
-        if node.description is not None and node.description.resources is not None:
-            capacity.update(amounts(node.description.resources))
-    del capacity[NODE_SHARES]
-    metrics = dict(result.metrics)
-    if times.sizes:
-        del metrics["disruption"]  # It counts tasks, of which a queue can make any number.
-    users = user_results(trace, times, capacity, warmup, now)
-    metrics |= job_metrics(trace, times, capacity, warmup, now)
-    metrics |= unfinished_metrics(trace, times, capacity, now, is_cut=is_cut)
-    metrics |= user_metrics(users)
-    classes = class_results(trace, times, capacity, warmup, now, is_cut=is_cut)
-    is_open = ((times.ends == NOT_STARTED) & (times.cancelled == NOT_STARTED)) | (is_cut & (times.ends > now))
-    bounds = (MAKESPAN,) if (is_open & times.is_work & (trace.at >= warmup) & (trace.at <= now)).any() else ()
-    return replace(result, metrics=metrics, users=users, classes=classes, lower_bounds=bounds)
+    def __init__(self, trace: Trace, cluster: ObservedCluster, progress: WorkProgress) -> None:
+        self._trace, self._cluster, self._progress = trace, cluster, progress
+
+    def finish(self, result: RunResult) -> RunResult:
+        trace, host, progress, now = self._trace, self._cluster.host, self._progress, result.ends[self.period]
+        notes = [*list_queue_notes(host), *to_notes(NoteCode.RUN, host.failed_observers.values())]
+        progress.close_sizes(now)
+        jobs, periods = job_results(trace, progress.times, now, progress.job_nodes)
+        if waiting := count_waiting(trace, progress.times, now):
+            has_ended = result.done < 1 or now == result.run.horizon
+            notes += to_notes(NoteCode.METRIC, _describe_waiting(trace, waiting, has_ended=has_ended))
+        notes += to_notes(NoteCode.METRIC, _describe_stops(result.run, trace, progress.times))
+        return self._with_metrics(replace(result, jobs=jobs, periods=periods).with_notes(after=notes), now)
+
+    def _with_metrics(self, result: RunResult, now: api.Duration) -> RunResult:
+        trace, times, warmup = self._trace, self._progress.times, result.run.warmup
+        is_cut = bool(result.run.horizon) or result.done < 1
+        capacity: Counter[str] = Counter()
+        for node in self._cluster.view.nodes():
+            if node.description is not None and node.description.resources is not None:
+                capacity.update(amounts(node.description.resources))
+        del capacity[NODE_SHARES]
+        metrics = dict(result.metrics)
+        if times.sizes:
+            del metrics["disruption"]  # It counts tasks, of which a queue can make any number.
+        users = user_results(trace, times, capacity, warmup, now)
+        metrics |= job_metrics(trace, times, capacity, warmup, now)
+        metrics |= unfinished_metrics(trace, times, capacity, now, is_cut=is_cut)
+        metrics |= user_metrics(users)
+        classes = class_results(trace, times, capacity, warmup, now, is_cut=is_cut)
+        is_open = ((times.ends == NOT_STARTED) & (times.cancelled == NOT_STARTED)) | (is_cut & (times.ends > now))
+        bounds = (MAKESPAN,) if (is_open & times.is_work & (trace.at >= warmup) & (trace.at <= now)).any() else ()
+        return replace(result, metrics=metrics, users=users, classes=classes, lower_bounds=bounds)
 
 
 def _describe_waiting(trace: Trace, waiting: int, *, has_ended: bool) -> Iterator[str]:

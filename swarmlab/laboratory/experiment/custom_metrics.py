@@ -14,7 +14,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.measures import Period, is_reserved, metric_info
+from swarmlab.laboratory.experiment.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.task_meter import TaskMeter
 from swarmlab.laboratory.traces.notes import (
     Note,
     NoteCode,
@@ -94,10 +97,13 @@ class _HookSamples:
         self.values = {at: {} for at in self.values}
 
 
-class CustomMetrics:
+class CustomMetrics(Meter):
     """The samples of one run."""
 
-    def __init__(self, cluster: ObservedCluster) -> None:
+    period = Period.TOTALS  # They are averages, but must know the names of all other metrics.
+
+    def __init__(self, cluster: ObservedCluster, tasks: TaskMeter) -> None:
+        self._tasks = tasks
         self._cluster, self._own, self._copies = cluster, cluster.host, cluster.host.measuring_hosts
         self._hooks: list[_HookSamples] = []
         for host in (self._own, *self._copies):
@@ -116,11 +122,11 @@ class CustomMetrics:
                 name, labels = service.spec.annotations.name, service.spec.annotations.labels
                 self._services.update((service.id, name, to_short_name(name, labels)))
 
-    def sample(self, at: float) -> None:
+    def sample(self, _: object) -> dict[str, float]:
         """Take a sample. Pure functions are not called again while nothing changes that they may read."""
-        if not self._hooks:
-            return
-        view = self._cluster.current_view()
+        if not (self._hooks and self._tasks.has_placed):
+            return {}
+        view, at = self._cluster.current_view(), self._cluster.elapsed / 1e9
         if self._inputs != self._read_inputs(view):
             for hook in self._hooks:
                 hook.lasting = None
@@ -133,11 +139,12 @@ class CustomMetrics:
                 for other in filter(hook.may_share_state, self._hooks):
                     other.lasting = None
         self._inputs = self._read_inputs(view)
+        return {}  # A metric may lack in some samples.
 
     def _read_inputs(self, view: SchedulerView) -> object:
         return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]
 
-    def add_to(self, result: RunResult) -> RunResult:
+    def finish(self, result: RunResult) -> RunResult:
         """Return the result with the series of each metric, and with its mean over the samples that have it.
 
         Raises:
@@ -181,9 +188,10 @@ class CustomMetrics:
         return series
 
     def _with_metric(self, result: RunResult, name: str, host: HookCalls) -> RunResult:
-        if name in result.metrics:
+        if name in result.metrics and (is_reserved(name) or not metric_info(name).better):
             plugin = host.measure_names.plugins[name]
             raise api.PluginError(plugin, "swarmlab_measure", f"gave {name}, which exists; wanted another name")
+        result = result.without_metric(name)
         sampled, warmup = self._hooks[0].values.keys() & result.at, result.run.warmup / 1e9
         known = sorted((at, value) for at, value in self._read_series(name, host).items() if at in sampled)
         later = [value for at, value in known if at >= warmup]

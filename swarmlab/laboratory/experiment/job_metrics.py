@@ -18,34 +18,12 @@ from swarmlab.laboratory.experiment.runs import UserResult
 from swarmlab.laboratory.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, amounts, factorize
-from swarmlab.plugin import ClusterView, Host, JobPeriod, JobResult, NodePeriod
+from swarmlab.plugin import JobPeriod, JobResult
 
-#: First words of the metrics of batch work.
-JOB_METRICS = (
-    "completion",
-    "slowdown",
-    "makespan",
-    "use",
-    "wait",
-    "queued",
-    "preemptions",
-    "resizes",
-    "size",
-    "lost",
-    "share",
-    "unfinished",
-)
 #: Shorter jobs count as this long in the slowdown, which they would dominate otherwise.
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
 NOT_STARTED = -1
-#: Metrics that are younger than `swarmlab_metrics`. They give way to those of users, who may have had the names first.
-_LATER_METRICS = frozenset(
-    {"boots", "energy_kwh", "node_cost", "node_hours", "off_share", "resizes", "size_efficiency", "size_mean"}
-    | {"overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting", "broken_affinity", "hard_violations"}
-)
-#: The shipped plugin that gives one of them.
-_SHIPPED_PLUGIN = "power"
 Row = TypeVar("Row", JobResult, JobPeriod)
 
 
@@ -217,27 +195,6 @@ def user_metrics(users: Sequence[UserResult]) -> dict[str, float]:
         return {}
     slowdown, share = max(user.slowdown_mean for user in users), min(user.share for user in users)
     return {"slowdown_user_max": slowdown, "share_user_min": share}
-
-
-def with_plugin_metrics(
-    metrics: Mapping[str, float],
-    host: Host,
-    view: ClusterView | None,
-    jobs: Sequence[JobResult],
-    periods: Sequence[JobPeriod],
-    node_periods: Sequence[NodePeriod],
-) -> dict[str, float]:
-    """Return the metrics with those of the plugins. Raises PluginError if one fails, or repeats a name."""
-    found, replaceable = dict(metrics), _LATER_METRICS.intersection(metrics)
-    results = host.measure(jobs, periods, node_periods, view)
-    for plugin, own in sorted(results, key=lambda result: result[0] != _SHIPPED_PLUGIN):
-        if taken := [name for name in own if name in found and name not in replaceable]:
-            raise api.PluginError(plugin, "swarmlab_metrics", f"gave {taken[0]}, which exists; wanted another name")
-        found |= own
-        replaceable = replaceable.difference(own) | _LATER_METRICS.intersection(
-            own if plugin == _SHIPPED_PLUGIN else ()
-        )
-    return found
 
 
 def count_waiting(trace: Trace, times: TaskTimes, now: api.Duration) -> int:

@@ -1,10 +1,11 @@
-"""Metrics of runs: their better directions, smallest relevant differences, and words."""
+"""The catalog of metrics: their periods, better directions, smallest relevant differences, and words."""
 
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from difflib import get_close_matches
-from types import MappingProxyType
-from typing import Literal, NamedTuple
+from enum import StrEnum, auto
+from functools import cache
+from typing import NamedTuple
 
 from swarmlab import api
 
@@ -33,25 +34,38 @@ LOST_WORK = ("unplaced", "rejected")
 UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unserved_waiting", "unplaced", "rejected"})
 #: Their smallest relevant difference.
 UNDONE_FLOOR = 0.001
-#: {first word of a metric: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
+#: {kind: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
 #: end late, and large ones fill a cluster with tasks that add little.
 _PRICES_OF_SIZES = {
     **dict.fromkeys(("wait", "waiting", "queued", "pending", "preemptions", "size"), "completion_seconds_mean"),
     **dict.fromkeys(("use", "allocation", "share", "packing", "fragmentation", "stranded"), "size_efficiency"),
 }
-#: First words of the metrics that improve if the same jobs hold their nodes for longer.
+#: Kinds of the metrics that improve if the same jobs hold their nodes for longer.
 _OF_HELD_NODES = frozenset(
     {"allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
 )
-#: {first word of a metric: that of others which mostly say the same}
+#: {kind: family}
 _FAMILIES = {
     **dict.fromkeys(("peak", "fairness"), "imbalance"),
     **dict.fromkeys(("waiting", "unfinished"), "pending"),
     "nodes": "packing",
     "disruption": "moves",
 }
+#: Kinds of the metrics of batch work.
+JOB_KINDS = {"completion", "slowdown", "makespan", "use", "wait", "queued", "preemptions", "resizes", "size", "lost"}
+JOB_KINDS |= {"share", "unfinished"}
 
-Direction = Literal["lower", "higher", ""]
+
+class Period(StrEnum):
+    """The part of a run that a metric covers. docs/reference/metrics.md says when each one ends."""
+
+    AVERAGES = auto()
+    STARTS = auto()
+    TOTALS = auto()
+
+
+_PERIODS = dict.fromkeys((*JOB_KINDS, "pending", "unplaced"), Period.STARTS)
+_PERIODS |= dict.fromkeys(("node", "off", "boots", "energy", "power"), Period.TOTALS)
 
 
 class Measure(api.Value, frozen=True):
@@ -70,16 +84,25 @@ class Measure(api.Value, frozen=True):
 class MetricInfo(NamedTuple):
     """What is known about a metric."""
 
-    better: Direction
+    #: "lower", "higher" or empty.
+    better: str
     #: Smallest relevant difference, in the metric's unit. Metrics without one come last in reports.
     floor: float | None = None
     #: Standard name, with `{}` for the rest of the name, and the unit of the values; empty: the name.
     text: str = ""
     unit: str = ""
     factor: float = 1.0
+    #: `metric_info` sets the rest. Metrics of one kind differ in a resource or a percentile, and those of one family
+    #: mostly say the same.
+    kind: str = ""
+    family: str = ""
+    resource: str = ""
+    period: Period = Period.AVERAGES
+    #: Position in reports.
+    order: int = 0
 
 
-#: {metric, or its first word: what is known}, in the order of reports.
+#: {metric, or its kind: what is known}, in the order of reports.
 _METRICS: Mapping[str, MetricInfo] = {
     "overloaded_time": MetricInfo("lower", 0.001, "overloaded time", " %", 100),
     "unserved_cpu": MetricInfo("lower", 0.0002, "unserved CPU demand", " %", 100),
@@ -145,15 +168,13 @@ _METRICS: Mapping[str, MetricInfo] = {
     "tasks": MetricInfo("", text="task count"),
     "placed": MetricInfo("", text="placement count"),
 }
-
-
-def metric_info(metric: str, *, is_own: bool = False) -> MetricInfo:
-    """Return what is known about a metric. `is_own`: it is a plugin's measure, whose name means nothing here."""
-    if is_own:
-        return MetricInfo("")
-    return _METRICS.get(metric) or _METRICS.get(metric.partition("_")[0]) or MetricInfo("")
-
-
+#: The entries whose metrics no plugin may give. Never add one: a plugin may have had the name of a new metric first.
+_RESERVED = {*(JOB_KINDS - {"resizes", "size"}), *LOST_WORK, *ESTIMATES, *EXCESS, "unserved_time", "unfinished_work"}
+_RESERVED |= {"pending", "unmet", "allocation", "fragmentation", "goal_cost", "restarts", "moves", "disruption", "run"}
+_RESERVED |= {"stranded", "packing", "imbalance", "headroom", "peak", "fairness", "waiting", "regret", "decision"}
+_RESERVED |= {"nodes", "tasks", "placed", "pending_seconds_p99", "completion_seconds_mean", "completion_seconds_p99"}
+_RESERVED |= {"wait_seconds_mean", "wait_seconds_max", "queued_seconds_mean", "queued_seconds_max", "slowdown_mean"}
+_RESERVED |= {"slowdown_user_max", "share_user_min"}
 #: {rest of a metric's name: text}
 _PARTS = {
     "cpu": "CPU",
@@ -164,35 +185,28 @@ _PARTS = {
 }
 
 
-def describe_metric(metric: str, *, is_own: bool = False) -> str:
-    """Return the standard name of a metric, such as `CPU imbalance`; its key if it has none."""
-    rest = metric.partition("_")[2].removeprefix("seconds_")
-    return (metric_info(metric, is_own=is_own).text or metric).format(_PARTS.get(rest, rest))
+@cache
+def metric_info(metric: str, own: str | None = None) -> MetricInfo:
+    """Return what is known about a metric. `own` is the direction of a custom metric, whose name means nothing."""
+    kind, _, rest = metric.partition("_")
+    ordered = [name for name, info in _METRICS.items() if info.floor is not None]
+    order = next((ordered.index(name) for name in (metric, kind) if name in ordered), len(ordered))
+    if own is not None:
+        return MetricInfo(own, text=metric, kind=f"own {metric}", family=f"own {metric}", order=order)
+    info = _METRICS.get(metric) or _METRICS.get(kind) or MetricInfo("")
+    text = info.text.format(_PARTS.get(rest, rest.removeprefix("seconds_"))) or metric
+    family, period = _FAMILIES.get(kind, kind), _PERIODS.get(kind, Period.AVERAGES)
+    return info._replace(text=text, kind=kind, family=family, resource=rest, period=period, order=order)
+
+
+def is_reserved(metric: str) -> bool:
+    """Return whether a built-in metric keeps its name if a plugin gives it too. Otherwise the plugin does."""
+    return (metric if metric in _METRICS else metric_info(metric).kind) in _RESERVED
 
 
 def has_jobs(metrics: Collection[str]) -> bool:
     """Return whether these are the metrics of a workload with jobs."""
     return "wait_seconds_mean" in metrics
-
-
-def better_direction(metric: str, own: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Return the better direction of a metric; empty if there is none, as for the number of tasks.
-
-    `own` are the directions of the measures of plugins.
-    """
-    return own.get(metric, metric_info(metric).better)
-
-
-def metric_family(metric: str) -> str:
-    """Return a word that is equal for metrics which mostly say the same."""
-    first = metric.partition("_")[0]
-    return _FAMILIES.get(first, first)
-
-
-def metric_order(metric: str) -> int:
-    """Return the position of a metric in reports."""
-    names = [name for name, info in _METRICS.items() if info.floor is not None]
-    return next((names.index(name) for name in (metric, metric.partition("_")[0]) if name in names), len(names))
 
 
 def hidden_prices(
@@ -202,7 +216,7 @@ def hidden_prices(
 
     There are none unless the sizes of elastic jobs, or the times of jobs on their nodes, differ in a pair of runs.
     """
-    words = {name.partition("_")[0] for name in metrics}
+    words = {metric_info(name).kind for name in metrics}
     if any("size_efficiency" in old and old.get("size_mean") != new.get("size_mean") for old, new in pairs):
         return sorted({_PRICES_OF_SIZES[word] for word in words & _PRICES_OF_SIZES.keys()})
     is_as_long = all(math.isclose(_seconds_on_nodes(old), _seconds_on_nodes(new), rel_tol=1e-6) for old, new in pairs)

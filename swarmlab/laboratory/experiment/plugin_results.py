@@ -5,18 +5,17 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import (
     ObservedCluster,
 )
-from swarmlab.laboratory.experiment.job_metrics import (
-    with_plugin_metrics,
-)
-from swarmlab.laboratory.experiment.run_metrics import RunMetrics
+from swarmlab.laboratory.experiment.measures import Period, is_reserved
+from swarmlab.laboratory.experiment.meter import Meter
 from swarmlab.laboratory.experiment.run_notes import (
     list_plugin_notes,
 )
-from swarmlab.laboratory.experiment.runs import Run, RunResult
-from swarmlab.plugin import ClusterView, Host, NodePeriod
+from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunResult
+from swarmlab.plugin import Host, NodePeriod
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.file_import import read_sources
 from swarmlab.plugin.hosting.loading import (
@@ -24,30 +23,54 @@ from swarmlab.plugin.hosting.loading import (
     split_spec,
     to_plugin_name,
 )
+from swarmlab.plugin.hosting.validation import read_aim
+
+#: The shipped plugin, whose metrics count as built-in.
+_POWER = "power"
 
 
-def read_final_view(cluster: ObservedCluster) -> ClusterView | None:
-    """Return the present view if an implementation of `swarmlab_metrics` takes it."""
-    return cluster.current_view() if any("view" in hook.arguments for hook in cluster.host.hooks.metrics) else None
+class PluginMeter(Meter):
+    """Calls `swarmlab_metrics`. `node_periods` is the list that an earlier meter fills."""
+
+    period = Period.TOTALS
+
+    def __init__(self, cluster: ObservedCluster, node_periods: Sequence[NodePeriod] = ()) -> None:
+        self._cluster, self._node_periods = cluster, node_periods
+
+    def mark_end(self) -> None:
+        host = self._cluster.host
+        takes_view = any("view" in hook.arguments for hook in host.hooks.metrics)
+        self._view = self._cluster.current_view() if takes_view else None
+        self._usage = host.usage_history.samples if host.usage_history else ()
+
+    def finish(self, result: RunResult) -> RunResult:
+        host, given = self._cluster.host, dict[str, float]()
+        if host.usage_history:  # The view reads it lazily.
+            host.usage_history.samples = self._usage
+        taken = set(filter(is_reserved, result.metrics))
+        results = host.measure(result.jobs, result.periods, tuple(self._node_periods), self._view)
+        for plugin, own in sorted(results, key=lambda pair: pair[0] != _POWER):
+            if name := next(filter(taken.__contains__, own), None):
+                raise api.PluginError(plugin, "swarmlab_metrics", f"gave {name}, which exists; wanted another name")
+            given |= own
+            taken.update(() if plugin == _POWER else own)
+        if result.reasons is not None:
+            added = tuple(name for name in given if name not in result.metrics)
+            hooks = tuple(host.plugin_notes.list_effective())
+            result = replace(result, reasons=replace(result.reasons, plugin_metrics=added, effective_hooks=hooks))
+        result = replace(result, job_models=_hash_job_models(result.run, host), aims=_read_aims(host))
+        if host.slow_hooks:
+            result = replace(result, slow_hooks=host.slow_hooks.describe(result.metrics["run_seconds"]))
+        return result.with_metrics(given).with_notes(before=list_plugin_notes(host))
 
 
-def with_plugin_results(
-    result: RunResult,
-    host: Host,
-    metrics: RunMetrics,
-    view: ClusterView | None,
-    node_periods: Sequence[NodePeriod] = (),
-) -> RunResult:
-    """Return the result with what `swarmlab_metrics` and `swarmlab_measure` add, and the notes about plugins."""
-    measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
-    if result.reasons is not None:
-        added = tuple(name for name in measured if name not in result.metrics)
-        hooks = tuple(host.plugin_notes.list_effective())
-        result = replace(result, reasons=replace(result.reasons, plugin_metrics=added, effective_hooks=hooks))
-    result = replace(result, metrics=measured, job_models=_hash_job_models(result.run, host))
-    if host.slow_hooks:
-        result = replace(result, slow_hooks=host.slow_hooks.describe(measured["run_seconds"]))
-    return metrics.with_measures(result.with_notes(before=list_plugin_notes(host)))
+def _read_aims(host: Host) -> ArmAims:
+    strategies = filter(None, (host.registry.rebalance_strategy, host.strategy))
+    return ArmAims(
+        plugins={name: aim for name, plugin in host.hooks.plugins.items() if (aim := read_aim(plugin))},
+        strategies={one.name: one.aim for one in strategies if one.aim not in ("", "none")},
+        measuring=tuple(one.plugin for one in host.hooks.measures),
+    )
 
 
 def with_decision(error: LimitExceeded, decision: str) -> LimitExceeded:

@@ -6,11 +6,13 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.laboratory.experiment.runs import RunReasons, WaitCause
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunReasons, RunResult, WaitCause
 from swarmlab.plugin import JobPeriod
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL
 from swarmlab.scheduling.facts.task_states import is_live, is_pending
@@ -55,7 +57,7 @@ def to_pool_reasons(periods: Sequence[JobPeriod]) -> RunReasons:
     return RunReasons(tuple(_compress([(one.start_seconds, f"job {one.job}") for one in block]) for block in blocks))
 
 
-class ReasonRecorder:
+class ReasonRecorder(Meter):
     """Observes the commits of a cluster. This does not affect the run."""
 
     def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
@@ -92,14 +94,12 @@ class ReasonRecorder:
                     self._add_placement(new, event.view)
 
     def mark_end(self) -> None:
-        """Let the record end now, unless this is called again."""
         self._end = self._cluster.view, self._cluster.events.now
         self._waits.update(self._later_waits)
         self._later_waits.clear()
         self._ended = len(self._blocks) * _BLOCK + len(self._placements)
 
-    def finish(self) -> RunReasons:
-        """Return the record until the last `mark_end`."""
+    def finish(self, result: RunResult) -> RunResult:
         view, end = self._end
         self._later_waits.clear()
         for task in view.tasks():
@@ -111,7 +111,7 @@ class ReasonRecorder:
         blocks = *self._blocks[:whole], _compress(self._placements[:rest])
         longest = self._waits.most_common(_CAUSES)
         waits = (WaitCause(owner, text, waited / api.SECOND, cause) for (owner, text, cause), waited in longest)
-        return RunReasons(blocks, tuple(waits), tuple(self._initial))
+        return replace(result, reasons=RunReasons(blocks, tuple(waits), tuple(self._initial)))
 
     def _add_wait(self, task: api.Task, end: api.Instant) -> None:
         status = task.status

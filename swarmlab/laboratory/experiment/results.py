@@ -29,7 +29,6 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
-from swarmlab.laboratory.experiment.measures import better_direction
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.notes import (
@@ -76,6 +75,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     inputs: dict[str, str]
     log_sha256: str
     done: float = 1.0
+    ends: Mapping[str, api.Duration] = {}
     notes: tuple[str, ...] = ()
     coded_notes: tuple[Note, ...] = ()
     held_back: MoveObstacles = MoveObstacles()
@@ -131,10 +131,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
         (directory / MANIFEST).write_bytes(text + b"\n")
-        rows = [
-            (name, repr(value), better_direction(name, outcome.directions))
-            for name, value in sorted(outcome.metrics.items())
-        ]
+        rows = [(name, repr(value), outcome.describe(name).better) for name, value in sorted(outcome.metrics.items())]
         write_rows(directory / METRICS, ("metric", "value", "better"), rows)
         names = sorted(outcome.series)
         columns = [outcome.at, *(outcome.series[name] for name in names)]

@@ -10,7 +10,6 @@ from swarmlab.control_plane.virtual.simulation import (
 )
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
-from swarmlab.laboratory.experiment.players.player import WorkloadPlayer
 from swarmlab.laboratory.experiment.repacking import empty_view
 from swarmlab.laboratory.experiment.runs import Run, RunReasons, RunResult
 from swarmlab.laboratory.traces import ENDLESS, Trace
@@ -94,9 +93,9 @@ def describe_unused_input(trace: Trace, arrives: NDArray[np.bool_], host: Host) 
     return notes
 
 
-def describe_idle_end(run: Run, player: WorkloadPlayer, cluster: ObservedCluster) -> list[str]:
+def describe_idle_end(run: Run, last_change: api.Instant, cluster: ObservedCluster) -> list[str]:
     """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
-    busy = player.last_task_change - cluster.events.start
+    busy = last_change - cluster.events.start
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
         return []
     return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]

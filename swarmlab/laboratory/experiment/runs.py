@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
-from swarmlab.laboratory.experiment.measures import MAKESPAN
+from swarmlab.laboratory.experiment.measures import MAKESPAN, MetricInfo, metric_info
 from swarmlab.laboratory.traces.notes import (
     ABOUT_INPUT,
     ABOUT_PLACEMENT,
@@ -285,6 +285,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     log_sha256: str
     #: The same for the later decisions that affect totals; empty without totals, and in results of earlier versions.
     later_sha256: str = ""
+    #: {`Period`: its end}; empty in results of earlier versions.
+    ends: Mapping[str, api.Duration] = {}
     #: {series: values}, one value for each time in `at`. Plots use them.
     series: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
     #: Times of the samples, in virtual seconds.
@@ -341,6 +343,18 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     has_slow_estimates: bool = False
     #: Likewise, a sentence for each filter or score that has slowed it down, with the line that prevents a shortcut.
     slow_hooks: tuple[str, ...] = ()
+
+    def describe(self, metric: str) -> MetricInfo:
+        """Return the meaning of one of its metrics."""
+        return metric_info(metric, self.directions.get(metric))
+
+    def with_metrics(self, metrics: Mapping[str, float]) -> "RunResult":
+        """Return a copy with further metrics. NumPy's numbers become plain ones, which have another text form."""
+        return replace(self, metrics={**self.metrics, **{name: float(value) for name, value in metrics.items()}})
+
+    def without_metric(self, metric: str) -> "RunResult":
+        """Return a copy that lacks this metric."""
+        return replace(self, metrics={name: value for name, value in self.metrics.items() if name != metric})
 
     def is_lower_bound(self, metric: str) -> bool:
         """Return whether the metric is one of `lower_bounds`, also in a result of an earlier version."""

@@ -4,6 +4,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.experiment.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.plugin import Floats
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
@@ -14,7 +16,7 @@ from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
 _NOWHERE = 0
 
 
-class ScenarioMeter:
+class ScenarioMeter(Meter):
     """Measures a cluster that has not begun to run."""
 
     def __init__(self, scenario: Scenario, cluster: SimCluster, warmup: api.Duration) -> None:
@@ -32,13 +34,11 @@ class ScenarioMeter:
                 at = parse_duration(event.at) + number * parse_duration(event.every) + 1
                 cluster.call_at(api.after(cluster.events.start, api.Duration(at)), self._update)
 
-    def read_metrics(self) -> dict[str, float]:
-        """Return the metrics from the end of the warm-up until now."""
+    def finish(self, result: RunResult) -> RunResult:
         self._update()
-        return to_metrics(self._totals)
+        return result.with_metrics(to_metrics(self._totals))
 
-    def read_series(self) -> dict[str, float]:
-        """Return the metrics of this instant."""
+    def sample(self, _: object) -> dict[str, float]:
         usable = to_usable_flags(self._nodes, find_unusable_nodes(self._cluster.current_view()))
         return to_metrics(self._rates) | measure_balance(self._shares[:, usable])
 

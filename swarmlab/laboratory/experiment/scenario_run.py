@@ -13,9 +13,10 @@ from swarmlab.control_plane.virtual.simulation import (
     find_settings,
 )
 from swarmlab.laboratory.experiment.job_outcomes import pending_share
-from swarmlab.laboratory.experiment.players.player import RunObserver
+from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.laboratory.experiment.players.player import RunObserver, record_scene
 from swarmlab.laboratory.experiment.players.trace_player import describe_waiting
-from swarmlab.laboratory.experiment.plugin_results import read_final_view, with_decision, with_plugin_results
+from swarmlab.laboratory.experiment.plugin_results import PluginMeter, with_decision
 from swarmlab.laboratory.experiment.run_checks import check_scenario, check_times
 from swarmlab.laboratory.experiment.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.run_notes import (
@@ -47,6 +48,7 @@ def simulate_scenario(
 
     `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
     """
+    from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
     from swarmlab.sim import Regret, load_scenario, play_scenario
 
     check_scenario(run, host)
@@ -55,26 +57,16 @@ def simulate_scenario(
     check_times(run, end)
     specs = [entry.spec(name).task for name, entry in scenario.services.items()]
     counts = np.array([entry.replicas for entry in scenario.services.values()], np.int64)
-    observers = [watch] if watch else []
-    scene = None
-    if run.scene:
-        from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
-
-        scene = SceneObserver(run, of_scenario=True)
-        observers.append(scene.follow)
     observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
     def follow(cluster: "SimCluster") -> None:
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
-        if scenario.has_usage:
-            from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
-
-            usage = ScenarioMeter(scenario, cluster, run.warmup)
-            metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
+        usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None
+        if watch:
+            watch(cluster, end)
+        metrics.complete(usage, record_scene(run, cluster, end, of_scenario=True), PluginMeter(cluster))
         observed.append((cluster, metrics))
-        for observer in observers:
-            observer(cluster, end)
 
     try:
         summary = play_scenario(
@@ -96,8 +88,9 @@ def simulate_scenario(
     metrics.mark_end()
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(cluster.view.tasks())}
     notes = [*list_move_notes(summary.held_back), *to_notes(NoteCode.RUN, summary.failures)]
-    result = metrics.result(summary.log_sha256, more).with_notes(before=notes)
-    result = with_plugin_results(result, cluster.host, metrics, read_final_view(cluster))
-    result = replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None)
+    result = metrics.read_averages(summary.log_sha256).with_metrics(more).with_notes(before=notes)
+    result = replace(result, held_back=summary.held_back)
+    for period in Period:
+        result = metrics.finish(result, period, cluster.elapsed)
     summary = replace(summary, notes=tuple(map(str, list_plugin_notes(host))))
     return metrics.with_estimates(result), summary

@@ -12,8 +12,9 @@ from swarmlab import api
 from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.run_metrics import TaskCounter
-from swarmlab.laboratory.experiment.runs import Run, RunScene
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
+from swarmlab.laboratory.experiment.task_meter import TaskMeter
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.scene import Saying, SlotChange
 
@@ -33,7 +34,7 @@ _MOST_REASONS = 3_000
 _SAMPLES = 100
 
 
-class SceneObserver:
+class SceneObserver(Meter):
     """Records the scene of a scenario or a workload, without an effect on the run.
 
     If the run has none, for example because it is too large, the result says why. If `strict`, that is an exception.
@@ -59,10 +60,12 @@ class SceneObserver:
             self._scene = lambda: workload.scene(self._end)
 
     def mark_end(self) -> None:
-        """Let the scene end now, unless this is called again."""
         self._end = self._cluster.elapsed
 
-    def finish(self) -> RunScene:
+    def finish(self, result: RunResult) -> RunResult:
+        return replace(result, scene=self.read())
+
+    def read(self) -> RunScene:
         """Return the scene, once the run has ended."""
         series = self._tasks.finish(self._end)
         try:
@@ -82,7 +85,7 @@ class TaskSeries:
 
     def __init__(self, cluster: CommittingCluster, span: api.Duration, warmup: api.Duration) -> None:
         self._events, self._warmup = cluster.events, warmup
-        self._counter, self._view = TaskCounter(), cluster.view
+        self._counter, self._view = TaskMeter(cluster, warmup), cluster.view
         self._is_warm = not warmup
         self._series: dict[str, dict[float, float]] = {}
         self._timer = SampleTimer(cluster, api.Duration(max(span // _SAMPLES, 1)), self._sample)
@@ -110,9 +113,7 @@ class TaskSeries:
             self._timer.every = api.Duration(4 * self._timer.every)
         self._end_warmup_by(at)
         if self._is_warm:
-            for metric, value in self._counter.metrics(
-                self._view.tasks(), self._events.start, self._warmup, at
-            ).items():
+            for metric, value in self._counter.read(self._view.tasks(), at).items():
                 self._series.setdefault(metric, {})[(at - self._events.start) / api.SECOND] = float(value)
 
 

@@ -12,13 +12,13 @@ from swarmlab.control_plane.virtual.simulation import (
 )
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.metrics.quality import percentile
-from swarmlab.laboratory.experiment.batch_results import with_batch_results
 from swarmlab.laboratory.experiment.decision_log import DecisionLog
 from swarmlab.laboratory.experiment.job_outcomes import unserved_share
+from swarmlab.laboratory.experiment.measures import Period
 from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, create_player
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
-from swarmlab.laboratory.experiment.plugin_results import read_final_view, with_decision, with_plugin_results
-from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
+from swarmlab.laboratory.experiment.plugin_results import with_decision
+from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, needs_meter
 from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
 from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
@@ -44,7 +44,7 @@ from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     is_service,
 )
-from swarmlab.plugin import Host, NodePeriod
+from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 
@@ -75,15 +75,9 @@ class TraceRun:
         #: Real nanoseconds of each decision.
         self._spans: list[int] = []
         host.run_facts = RunFacts(run.decision_seed, EPOCH, _find_log_start(self._trace))
-        observers = [callbacks.watch] if callbacks.watch else []
-        self._scene = None
-        if run.scene and not self._trace.jobs:
-            from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
-
-            self._scene = SceneObserver(run, of_scenario=False)
-            observers.append(self._scene.follow)
+        self._has_totals = needs_meter(self._trace, host)
         self._cluster, self._player, self._metrics = create_player(
-            run, prepared, host, log, self._spans, self._create_metrics, observers
+            run, prepared, host, log, self._spans, self._create_metrics, callbacks.watch
         )
 
     def play(self) -> RunResult:
@@ -91,14 +85,20 @@ class TraceRun:
         result = None
         try:
             self._play_until_all_start()
-            result = self._finish(1.0)
+            result = self._read_result(1.0)
+            player = self._open_player if self._has_totals else None
+            result = self._with_totals(result, player.run_until_all_end() if player else self._metrics.end)
             if self._callbacks.progress is not None:
                 self._callbacks.progress(1.0)
             return self._metrics.with_estimates(result)
         except KeyboardInterrupt as error:
             if result is None:
                 self._mark_end()
-            raise Interrupted(replace(result, done=self._done) if result else self._finish(self._done)) from error
+                result = self._read_result(self._done)
+            result = replace(result, done=self._done)
+            if Period.TOTALS not in result.ends:
+                result = self._with_totals(result, self._cluster.elapsed)
+            raise Interrupted(result) from error
         except LimitExceeded as error:
             raise with_decision(error, self._player.describe_decision()) from error
 
@@ -119,7 +119,7 @@ class TraceRun:
         else:
             share = min(self._cluster.elapsed / self._prepared.end, 1.0)
             if not self._run.horizon:
-                share = min(share, 1 - self._metrics.task_counter.waiting / len(self._trace))
+                share = min(share, 1 - self._metrics.tasks.waiting / len(self._trace))
         self._done = max(self._done, min(share, 1 - 1 / STEPS))
         if self._callbacks.progress is not None:
             self._callbacks.progress(self._done)
@@ -142,71 +142,50 @@ class TraceRun:
         if self._trace.jobs:
             self._player.run_until_jobs_end(self._run.horizon)
         self._mark_end()
-        if self._metrics.power:
-            self._metrics.power.end_periods()
         player = self._open_player
         while player and player.run_past_next_starts():
             self._mark_end(explains=not player.is_waiting)
 
     def _mark_end(self, *, explains: bool = True) -> None:
         """Let the time averages end now, unless this is called again. `explains`: find why no task moves."""
-        cluster, history = self._cluster, self._host.usage_history
-        for part in filter(None, (self._log, self._metrics, self._scene)):
-            part.mark_end()
-        rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
-        self._standstill = ()
-        if rebalancer and explains:
-            self._standstill = rebalancer.automatic.explain_standstill(cluster.events.now)
-        self._end, self._final_state, self._final_view = cluster.elapsed, cluster.view, read_final_view(cluster)
-        self._final_usage = history.samples if history else ()
+        self._log.mark_end()
+        self._metrics.mark_end()
+        rebalancer = getattr(self._cluster, "rebalancer", None) if explains else None  # A pool has none.
+        self._standstill = rebalancer.automatic.explain_standstill(self._cluster.events.now) if rebalancer else ()
         self._callbacks.on_end()
 
-    def _finish(self, done: float) -> RunResult:
-        """Return the result. The run goes on only for totals."""
-        power, node_periods = self._metrics.power, tuple[NodePeriod, ...]()
-        result = self._read_result(done)
-        result = with_batch_results(result, self._trace, self._player, self._cluster)
-        result = self._with_facts(result)
-        if power:
-            from swarmlab.laboratory.experiment.power.power_meter import describe_late_totals
-
-            end = self._end
-            if done == 1 and (player := self._open_player):
-                end = max(end, player.run_until_all_end())
-            hours, node_periods = power.read(end)
-            result = replace(result, metrics={**result.metrics, **hours}, later_sha256=self._log.later_sha256)
-            late = describe_late_totals(node_periods, self._end)
-            result = result.with_notes(after=to_notes(NoteCode.LATE_TOTALS, late))
-        if self._host.usage_history:  # The final view reads it lazily.
-            self._host.usage_history.samples = self._final_usage
-        result = with_plugin_results(result, self._host, self._metrics, self._final_view, node_periods)
+    def _with_totals(self, result: RunResult, last_end: api.Duration) -> RunResult:
+        result = replace(result, later_sha256=self._log.later_sha256 if self._has_totals else "")
+        result = self._metrics.finish(result, Period.TOTALS, max(last_end, self._metrics.end))
         return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
 
     def _read_result(self, done: float) -> RunResult:
-        """Return the metrics, the notes and the scene at the end of the measured time."""
+        """Return the result without the totals."""
         run, prepared, trace, cluster = self._run, self._prepared, self._trace, self._cluster
         rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
-        held_back = self._log.obstacles.finish(self._final_state, self._end, self._standstill)
+        held_back = self._log.obstacles.finish(self._metrics.final_state, self._metrics.end, self._standstill)
         notes = to_notes(NoteCode.PLUGIN, describe_tariff(run, self._host))
         notes += prepared.start_notes
         if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):
-            text = describe_end(trace, prepared.started, self._final_state, is_moving=held_back.is_cut_off)
+            text = describe_end(trace, prepared.started, self._metrics.final_state, is_moving=held_back.is_cut_off)
             notes.append(Note(NoteCode.END, text))
         notes += list_move_notes(held_back)
         notes += prepared.notes
-        notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player, cluster))
-        result = self._metrics.result(self._log.sha256, self._read_metrics(), done).with_notes(before=notes)
+        notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player.last_task_change, cluster))
+        result = self._metrics.read_averages(self._log.sha256, done).with_metrics(self._read_metrics())
+        result = self._metrics.finish(result, Period.AVERAGES, self._metrics.end).with_notes(before=notes)
         if batches := self._log.proofs.describe():
             result = result.with_notes(after=[Note(NoteCode.RUN, f"Batches: {batches}")])
-        return replace(result, held_back=held_back, scene=self._scene.finish() if self._scene else None)
+        result = self._metrics.finish(replace(result, held_back=held_back), Period.STARTS, cluster.elapsed)
+        return self._with_facts(result)
 
     def _read_metrics(self) -> dict[str, float]:
         """Return the metrics that `RunMetrics` does not collect."""
         trace, metrics = self._trace, dict[str, float]()
-        if self._metrics.power and (trace.job == NO_JOB).any():
+        if self._has_totals and (trace.job == NO_JOB).any():
             boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
             times = self._player.progress.times
-            metrics["unserved_time"] = unserved_share(trace, times, self._end, boot_time)
+            metrics["unserved_time"] = unserved_share(trace, times, self._metrics.end, boot_time)
         metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
         for share in (50, 99):
             metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6
@@ -217,14 +196,13 @@ class TraceRun:
         prepared, trace, reasons = self._prepared, self._trace, result.reasons
         if reasons is not None:
             if len(trace.machines) == 1 and (trace.job != NO_JOB).all():
-                reasons = to_pool_reasons(result.periods)
-            too_large = int(prepared.rejected.sum())
+                reasons = replace(to_pool_reasons(result.periods), overload=reasons.overload)
+            too_large, state, end = int(prepared.rejected.sum()), self._metrics.final_state, self._metrics.end
             reasons = replace(
                 reasons,
                 missing_load=describe_missing_load(trace),
-                overload=self._metrics.overload,
                 has_replicas=any(map(is_service, trace.kinds)),
-                placeless="" if trace.jobs else describe_placeless(trace, self._final_state, too_large, self._end),
+                placeless="" if trace.jobs else describe_placeless(trace, state, too_large, end),
                 names_nodes=prepared.names_nodes,
                 has_start=bool(prepared.started),
             )

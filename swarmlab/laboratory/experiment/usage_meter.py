@@ -10,6 +10,7 @@ from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -17,8 +18,9 @@ from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.measures import EXCESS
+from swarmlab.laboratory.experiment.meter import Meter
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
-from swarmlab.laboratory.experiment.runs import NodeOverload
+from swarmlab.laboratory.experiment.runs import NodeOverload, RunResult
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import NO_NODE, is_global
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
@@ -51,7 +53,7 @@ class _TaskLoad(NamedTuple):
     is_demand: bool = True
 
 
-class UsageMeter:
+class UsageMeter(Meter):
     """Measures a cluster that has not begun to run, and gives its host the samples that workers would send.
 
     `nodes` has the node of each machine of the trace.
@@ -77,10 +79,10 @@ class UsageMeter:
         for number, (machine, _) in enumerate(others, len(trace)):
             self._others.setdefault(nodes[machine], []).append(number)
         self._absent_nodes = dict.fromkeys(self._others)
-        #: The highest one that `read_series` has seen after the warm-up.
+        #: The highest one that `sample` has seen after the warm-up.
         self.overload: NodeOverload | None = None
-        #: Called after each sample.
-        self.on_sample: Callable[[], None] = lambda: None
+        #: Called after each sample for the history.
+        self.listeners: list[Callable[[], None]] = []
         self._places = {node.id: place for place, node in enumerate(cluster.view.nodes(), _NOWHERE + 1)}
         self._capacity = np.zeros((2, len(self._places) + 1))
         #: A version of the store, and its `find_unusable_nodes`.
@@ -112,7 +114,6 @@ class UsageMeter:
         interval = max(step, api.USAGE_PERIOD) if 0 < step <= _LONGEST_STEP else api.MINUTE
         self._history = cluster.host.usage_history = UsageHistory("workload", api.Duration(interval))
         cluster.is_metered, cluster.on_power_loss = True, self._on_power_loss
-        cluster.subscribe(self._on_commit)
         for owner in dict.fromkeys(task.service_id or task.id for task in cluster.view.tasks()):
             self._update_loads(owner, cluster.view)
         self._update_others()
@@ -121,13 +122,16 @@ class UsageMeter:
             self._sums[:2], self._sums[2] = self._compute_amounts(), 1
         self._sample()
 
-    def read_metrics(self) -> dict[str, float]:
-        """Return the metrics from the end of the warm-up until now."""
+    def mark_end(self) -> None:
         self._advance()
-        return to_metrics(self._totals)
+        self._ended = to_metrics(self._totals), self.overload
 
-    def read_series(self) -> dict[str, float]:
-        """Return the metrics of this instant."""
+    def finish(self, result: RunResult) -> RunResult:
+        metrics, overload = self._ended
+        reasons = result.reasons and replace(result.reasons, overload=overload)
+        return replace(result, reasons=reasons).with_metrics(metrics)
+
+    def sample(self, _: object) -> dict[str, float]:
         self._advance()
         amounts = self._compute_amounts()
         series = to_metrics(self._compute_rates(amounts)[0])
@@ -264,12 +268,13 @@ class UsageMeter:
         self._history.add(self._cluster.events.now, list(running), np.round(sums[:2] / sums[2]))
         self._sums[:] = 0
         self._update_others()
-        self.on_sample()
+        for listener in self.listeners:
+            listener()
         self._cluster.events.schedule_after(self._history.interval, self._sample)
 
     # --- placement
 
-    def _on_commit(self, event: Committed) -> None:
+    def on_commit(self, event: Committed) -> None:
         self._advance()
         owners: dict[str, None] = {}
         for change in event.changes:

@@ -10,7 +10,12 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.measures import VIOLATIONS
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Placement, Reservation
 from swarmlab.scheduling.moves import is_move, predecessor_of
 from swarmlab.scheduling.rebalancer.guards.rules import LONGEST_PARTING
@@ -25,12 +30,13 @@ class _RecentMove(NamedTuple):
     until: api.Instant
 
 
-class ViolationMeter:
+class ViolationMeter(Meter):
     """Samples the violations of one run."""
 
-    def __init__(self) -> None:
+    def __init__(self, cluster: ObservedCluster) -> None:
+        self._cluster = cluster
         #: Whether a sample has had a hard affinity rule. Until then, nothing is measured.
-        self.has_rules = False
+        self._has_rules = False
         self._moves = deque[_RecentMove]()
         #: The last sample.
         self._snapshot: Snapshot | None = None
@@ -38,24 +44,27 @@ class ViolationMeter:
         #: {(service, term): violations in all samples}
         self._seen = Counter[tuple[str, str]]()
 
-    def on_commit(self, event: Committed, now: api.Instant) -> None:
+    def on_commit(self, event: Committed) -> None:
         """Remember the moves that begin."""
-        for change in event.changes:
+        for change in event.changes if self._has_rules else ():
             new = change.object
             if change.kind is api.ChangeKind.CREATED and type(new) is api.Task and is_move(new):
                 old = event.view.task(predecessor_of(new))
                 assert old is not None, "a move begins with a running task"
-                self._moves.append(_RecentMove(old, new.id, api.after(now, LONGEST_PARTING)))
+                self._moves.append(_RecentMove(old, new.id, api.after(self._cluster.events.now, LONGEST_PARTING)))
 
-    def sample(self, view: SchedulerView) -> float:
-        """Return the number of tasks that violate a rule."""
+    def sample(self, view: SchedulerView | None) -> dict[str, float]:
+        self._has_rules |= view is not None and view.has_hard_affinity
+        if not self._has_rules:
+            return {}
+        view = self._cluster.current_view()
         while self._moves and self._moves[0].until <= view.now:
             self._moves.popleft()
             self._snapshot = None
         if view.snapshot is not self._snapshot:
             self._snapshot, self._lasting = view.snapshot, self._find_lasting(view)
         self._seen.update((each.service_name, each.term) for each in self._lasting)
-        return float(len({each.task_id for each in self._lasting}))
+        return {VIOLATIONS: float(len({each.task_id for each in self._lasting}))}
 
     def _find_lasting(self, view: SchedulerView) -> list[api.Violation]:
         moved = {move.new for move in self._moves}
@@ -76,7 +85,9 @@ class ViolationMeter:
                 view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
         return view
 
-    def describe(self, mean: float) -> str:
-        """Return a sentence with the rule that was violated most. `mean` is the metric, which is not 0."""
+    def finish(self, result: RunResult) -> RunResult:
+        if not (mean := result.metrics.get(VIOLATIONS)):
+            return result
         [((service, term), _)] = self._seen.most_common(1)
-        return f"On average, {mean:.3g} running tasks violate a hard rule, most often {term} of {service}"
+        text = f"On average, {mean:.3g} running tasks violate a hard rule, most often {term} of {service}"
+        return result.with_notes(after=to_notes(NoteCode.METRIC, [text]))

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import margin_of_error
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_family, metric_info
+from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.reports.chart import (
     INK,
     LINE_STYLES,
@@ -70,7 +70,7 @@ def choose_chart_metrics(comparisons: Sequence[Comparison]) -> list[str]:
         deciding = [*gated, *rows] or deciding
     leaders: dict[str, str] = {}
     for metric in deciding:
-        leaders.setdefault(metric_family(metric), metric)
+        leaders.setdefault(metric_info(metric).family, metric)
     return list(dict.fromkeys([*leaders.values(), *deciding, *gated]))
 
 
@@ -102,7 +102,7 @@ def label_metric(reports: Sequence[TrialReport], metric: str) -> MetricLabel:
     effect = next(effect for effect in effects if effect.metric == metric)
     if metric in _CALL_LABELS and any("calls" in arm.plugins for arm in reports[0].plan.arms):
         return MetricLabel(*_CALL_LABELS[metric], effect.better)
-    info, name = metric_info(metric, is_own=effect.is_own), describe_metric(metric, is_own=effect.is_own)
+    info, name = effect.info, effect.info.text
     return MetricLabel(f"{name} ({info.unit.strip()})" if info.unit else name, info.factor, effect.better)
 
 

@@ -13,8 +13,7 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.job_metrics import JOB_METRICS
-from swarmlab.laboratory.experiment.measures import ADVISORY, describe_metric, metric_info
+from swarmlab.laboratory.experiment.measures import ADVISORY, JOB_KINDS
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
@@ -136,9 +135,9 @@ def _format_cell(cell: ResultCell, arms: int) -> str:
 
 def _chart_metrics(run: str, report: TrialReport, curves: Collection[str]) -> MetricsSnapshot:
     """Return the names and the order of the graphs. `curves` are the metrics that have values over time."""
-    own = {effect.metric for one in report.comparisons for effect in one.effects if effect.is_own}
+    texts = {effect.metric: effect.info.text for one in report.comparisons for effect in one.effects}
     positions: dict[Labels, float] = {
-        (run, metric, describe_metric(metric, is_own=metric in own)): place
+        (run, metric, texts.get(metric, metric)): place
         for place, metric in enumerate(choose_chart_metrics(report.comparisons))
         if metric in curves
     }
@@ -203,8 +202,7 @@ class _ScorecardRow(NamedTuple):
     def labels(self) -> Labels:
         """Values of the labels of its position, after those of the arm."""
         metric, better = self.effect.metric, self.effect.better
-        is_own = self.effect.is_own
-        words, percent = describe_metric(metric, is_own=is_own), metric_info(metric, is_own=is_own).factor == 100
+        words, percent = self.effect.info.text, self.effect.info.factor == 100
         notes = [
             *(["figures in %" if self.gate else "in %"] if percent else []),
             *([f"{better} is better"] if better and not self.gate else []),
@@ -232,7 +230,7 @@ def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
             not (row.judged and row.verdict == reason),
             row.effect.metric != "moves",
             not row.judged,
-            with_jobs and not row.judged and row.effect.metric.partition("_")[0] not in JOB_METRICS,
+            with_jobs and not row.judged and row.effect.info.kind not in JOB_KINDS,
             row.verdict not in (BETTER, WORSE),
         )
     )

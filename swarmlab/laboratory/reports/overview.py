@@ -17,7 +17,6 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, mark_bou
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
@@ -272,7 +271,7 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
                 _to_cell(own.get(name), decides=not one.gates or name in one.undone)
                 for one, own in zip(comparisons, effects, strict=True)
             ]
-            title = describe_metric(name, is_own=known[name].is_own)
+            title = known[name].info.text
             yield to_row(title, known[name], cells)
     for name, wait in _merge(waits).items():
         cells = [
@@ -299,7 +298,7 @@ def _merge(tables: Iterable[Mapping[str, T]]) -> dict[str, T]:
 def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
     if effect is None:
         return ResultCell("")
-    factor = metric_info(effect.metric, is_own=effect.is_own).factor
+    factor = effect.info.factor
     scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
     verdict = effect.verdict if effect.counts and decides else ""
     change = format_change(shown := replace(effect, **scaled))
@@ -321,7 +320,7 @@ def _format_range(effect: MetricChange) -> str:
 
 
 def _format_value(effect: MetricChange, arm: str) -> str:
-    info = metric_info(effect.metric, is_own=effect.is_own)
+    info = effect.info
     return mark_bound(f"{format_number(info.factor * getattr(effect, arm))}{info.unit}", effect, arm)
 
 

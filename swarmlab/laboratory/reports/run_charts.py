@@ -12,7 +12,7 @@ from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import (
@@ -39,7 +39,7 @@ _HEAT = np.array([(236, 242, 250), (107, 174, 214), (8, 60, 130)])
 OVERLOAD_COLOUR = "#e02f44"
 #: Series that sum up the run so far, and so keep their value after its end.
 _CUMULATIVE = ("moves", "regret")
-#: {first word of a metric without a series: the series that shows its cause}
+#: {kind of a metric without a series: the series that shows its cause}
 _CAUSES = dict.fromkeys(("pending", "unplaced", "unfinished", "wait", "queued", "completion", "slowdown"), "waiting")
 #: {series that counts something: its unit}
 _COUNTS = {"waiting": "tasks", "moves": "tasks", "tasks": "tasks", "nodes_used": "nodes"}
@@ -51,7 +51,7 @@ class Panel(api.Value, frozen=True, kw_only=True):
     """Series that share a pair of axes over time."""
 
     title: str
-    #: Names of series, or their first words if they end in the name of a resource.
+    #: Names of series, or their kinds.
     series: tuple[str, ...]
     #: Whether the values are shares, shown in per cent.
     share: bool = True
@@ -72,14 +72,9 @@ PANELS = (
 
 def deciding_panels(metrics: Sequence[str], run: RunResult) -> list[Panel]:
     """Return a panel for each of the series that show these metrics, as far as the run has them."""
-    names = dict.fromkeys(one if one in run.series else _CAUSES.get(one.partition("_")[0], one) for one in metrics)
-    panels = []
-    for name in (name for name in names if name in run.series):
-        is_own = name in run.directions
-        words = describe_metric(name, is_own=is_own)
-        share = metric_info(name, is_own=is_own).factor == 100
-        panels.append(Panel(title=words, series=(name,), share=share))
-    return panels[:_DECIDING]
+    names = dict.fromkeys(one if one in run.series else _CAUSES.get(run.describe(one).kind, one) for one in metrics)
+    infos = {name: run.describe(name) for name in names if name in run.series}
+    return [Panel(title=one.text, series=(name,), share=one.factor == 100) for name, one in infos.items()][:_DECIDING]
 
 
 def usual_panels(run: RunResult, shown: Sequence[Panel] = ()) -> list[Panel]:
@@ -104,7 +99,7 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]], panels: Sequence[P
                 marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
         if marks:
             lowest, highest = min(0, *(min(mark.y) for mark in marks)), max(0, *(max(mark.y) for mark in marks))
-            known = metric_info(names[0], is_own=names[0] in every_run[0].directions).unit.strip()
+            known = every_run[0].describe(names[0]).unit.strip()
             scale = "%" if panel.share else _COUNTS.get(names[0], known)
             charts.append(Chart(panel.title, time, number_axis(1.05 * lowest, 1.05 * highest, scale), marks))
     return ChartGrid(charts, 2.0)
@@ -292,7 +287,7 @@ def time_scale(run: RunResult) -> _TimeScale:
 def _series_of(panel: Panel, run: RunResult) -> list[str]:
     """Return the panel's series that the run has."""
     exact = [name for name in run.series if name in panel.series]
-    return exact or [one for one in run.series if one.partition("_")[0] in panel.series and one not in run.directions]
+    return exact or [one for one in run.series if run.describe(one).kind in panel.series]
 
 
 def _has_values(arms: Mapping[str, Sequence[RunResult]], names: Sequence[str]) -> bool:
@@ -301,7 +296,7 @@ def _has_values(arms: Mapping[str, Sequence[RunResult]], names: Sequence[str]) -
 
 
 def _resource(name: str, panel: Panel) -> str:
-    return "" if name in panel.series else name.partition("_")[2]
+    return "" if name in panel.series else metric_info(name).resource
 
 
 def _reach(rows: Sequence[MetricChange]) -> float:

@@ -99,4 +99,4 @@ def _repeat(name: str, result: RunResult) -> RunScene:
         raise api.StateError(
             f"{name}: the repeated run decides otherwise, since an input file, the strategy or swarmlab has changed"
         )
-    return observer.finish()
+    return observer.read()

@@ -71,7 +71,7 @@ class RunSeries:
         writer, last = self.add_writer(arm=labels.arm), max(samples, default=None)
         if result is not None and result.jobs and last is not None:
             self.has_jobs = True
-            used = [name for name, values in result.series.items() if name.startswith("allocation_") and any(values)]
+            used = [one for one, own in result.series.items() if result.describe(one).kind == "allocation" and any(own)]
             samples = with_job_measures(with_series(samples, result, used), result, START)
             self.add_writer(arm=labels.arm).add_snapshot(last, wait_metrics(labels, result))
         for seconds, sample in samples.items():

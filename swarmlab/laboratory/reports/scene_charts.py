@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
+from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.serving.page.scene import SceneChart
 
 #: Charts of a scene.
@@ -37,14 +37,14 @@ def scene_charts(
         chosen.sort(key=lambda metric: all(line == values[metric][0] for line in values[metric]))
     kinds: dict[str, str] = {}
     for metric in chosen:
-        kinds.setdefault(metric if metric in own else metric.partition("_")[0], metric)
+        kinds.setdefault(metric if metric in own else metric_info(metric).kind, metric)
     return tuple(_chart(metric, runs, is_own=metric in own) for metric in list(kinds.values())[:CHARTS])
 
 
 def _chart(metric: str, runs: Sequence[Series], *, is_own: bool) -> SceneChart:
-    info = metric_info(metric, is_own=is_own)
+    info = metric_info(metric, "" if is_own else None)
     lines = tuple(_steps((at, info.factor * value) for at, value in series[metric]) for series in runs)
-    title = metric if is_own else describe_metric(metric).replace("_", " ")
+    title = metric if is_own else info.text.replace("_", " ")
     if all(len(series[metric]) == 1 for series in runs):
         title += ", of the whole run"
     else:  # The verdict is about the mean of these samples, or the last one.

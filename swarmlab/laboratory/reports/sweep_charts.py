@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, WORSE, MetricChange
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import describe_metric, metric_info
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.reports.chart import (
     ARMS,
@@ -176,7 +175,7 @@ def _chart(metric: str, role: str, sweep: SweepSlice) -> Chart:
                 lines[point.line].setdefault(places[point.value], effect)
                 baselines[one.baseline][places[point.value]] = effect.baseline
     effects = [effect for line in lines.values() for effect in line.values()]
-    info = metric_info(metric, is_own=effects[0].is_own)
+    info = effects[0].info
     levels = [mean for own in baselines.values() for mean in own.values()]
     values, marks = _value_axis(effects, levels, info.factor, info.unit.strip()), []
     for number, (name, own) in enumerate(baselines.items(), 1):
@@ -192,7 +191,7 @@ def _chart(metric: str, role: str, sweep: SweepSlice) -> Chart:
             marks += _interval_marks(x, _to_interval(effect, info.factor), values, _BAR * width, mark.colour)
         marks += [mark, mark._replace(style="o", label="")]
     direction = f" ({effects[0].better} is better)" if effects[0].better else ""
-    return Chart(f"{role}: {describe_metric(metric, is_own=effects[0].is_own)}{direction}", axis, values, marks)
+    return Chart(f"{role}: {effects[0].info.text}{direction}", axis, values, marks)
 
 
 def _baseline_marks(means: Mapping[float, float], axis: ChartAxis, name: str, number: int) -> list[ChartMark]:

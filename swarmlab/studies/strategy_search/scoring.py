@@ -7,7 +7,14 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.laboratory.ab.intervals import intervals
-from swarmlab.laboratory.experiment.measures import Measure, find_metric, has_jobs, measure_of, parse_measures
+from swarmlab.laboratory.experiment.measures import (
+    Measure,
+    find_metric,
+    has_jobs,
+    measure_of,
+    metric_info,
+    parse_measures,
+)
 
 #: Score of a candidate that is as good as the baseline.
 EQUAL = 0.5
@@ -53,8 +60,8 @@ def default_measures(baseline: Sequence[Mapping[str, float]]) -> tuple[Measure, 
     """
     if has_jobs(baseline[0]):
         return parse_measures(JOB_DEFAULTS)
-    allocations = [name for name in baseline[0] if name.startswith("allocation_")]
-    scarcest = max(allocations, key=lambda name: fmean(metrics[name] for metrics in baseline)).partition("_")[2]
+    allocations = [name for name in baseline[0] if metric_info(name).kind == "allocation"]
+    scarcest = metric_info(max(allocations, key=lambda name: fmean(metrics[name] for metrics in baseline))).resource
     names = [name if name in baseline[0] else f"{name}_{scarcest}" for name in DEFAULT_METRICS]
     # Only scenarios have expectations, and so the metric `unmet`.
     return tuple(measure for name in names if name in baseline[0] and (measure := measure_of(name)) is not None)
@@ -106,7 +113,7 @@ def _losses(measure: Measure, metric: str, baseline: float, candidate: float) ->
     metrics have no best value: there, the other side's value is the loss.
     """
     if measure.better == "higher":
-        if metric.partition("_")[0] in _BEST_IS_ONE:
+        if metric_info(metric).kind in _BEST_IS_ONE:
             baseline, candidate = 1.0 - baseline, 1.0 - candidate
         else:
             baseline, candidate = candidate, baseline

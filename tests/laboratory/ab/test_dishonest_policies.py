@@ -12,7 +12,7 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab import commands, plans
 from swarmlab.cli.main import main
 from swarmlab.laboratory.experiment import run_metrics
-from swarmlab.laboratory.experiment.measures import better_direction
+from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.players import trace_player
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 
@@ -150,7 +150,7 @@ def test_no_metric_and_no_gate_hides_it(compare, policy: str, is_complete: bool)
     rules = [[], ["--metric", "moves", "--floor", "100"], ["--metric", "unfinished:higher"], ["--gate", "moves <= 5"]]
     if is_complete:
         metrics = json.loads(compare(policy, "-o", "json")[1])["runs"][0]["metrics"]
-        rules = [["--metric", f"{name}:{better_direction(name) or 'lower'}"] for name in metrics]
+        rules = [["--metric", f"{name}:{metric_info(name).better or 'lower'}"] for name in metrics]
         rules += [["--gate", f"{name} <= +5%"] for name in metrics]
     for flags in rules:
         code, out = compare(policy, *flags)

@@ -10,6 +10,7 @@ from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.experiment.measures import metric_info
 from swarmlab.laboratory.experiment.results import make_results_directory
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
@@ -75,7 +76,7 @@ def _differing(row: RuleResult) -> str:
 COLUMNS: tuple[Column[RuleResult], ...] = (
     Column("LOG", lambda row: row.log),
     Column("RULE", lambda row: row.rule),
-    Column("MEAN OF", lambda row: row.metric.partition("_")[0]),
+    Column("MEAN OF", lambda row: metric_info(row.metric).kind),
     Column("PUBLISHED", lambda row: _figure(row.published)),
     Column("EXPECTED", lambda row: _figure(row.expected)),
     Column("OURS", lambda row: _figure(row.ours)),

@@ -327,7 +327,6 @@ def _show(
     explanations: Mapping[str, api.Explanation],
     output: str,
 ) -> None:
-    from swarmlab.laboratory.experiment.measures import better_direction
     from swarmlab.laboratory.experiment.recorded_waits import recorded_metrics
 
     metrics, recorded = dict(sorted(outcome.metrics.items())), recorded_metrics(outcome)
@@ -336,6 +335,7 @@ def _show(
         "run": outcome.run,
         "metrics": {**metrics, **dict.fromkeys(outcome.failed_estimates)},
         **({"recorded": recorded} if recorded else {}),
+        "ends": outcome.ends,
         "lower_bounds": outcome.lower_bounds or (),
         "log_sha256": outcome.log_sha256,
         "notes": outcome.notes,
@@ -353,7 +353,7 @@ def _show(
         Column("METRIC", lambda metric: metric[0]),
         Column("VALUE", lambda metric: format_metric(outcome, metric[0])),
         *([in_log] if recorded else []),
-        Column("BETTER", lambda metric: better_direction(metric[0], outcome.directions)),
+        Column("BETTER", lambda metric: outcome.describe(metric[0]).better),
     )
     show(list(metrics.items()), columns, output=output)
     print()

@@ -103,7 +103,7 @@ class ArmExport:
     def finish(self) -> "dict[float, ArmSample]":
         """Take the last samples after the run, and return those of the arm."""
         self._timer.finish()
-        return self._recorder.finish()
+        return self._recorder.ended
 
 
 class MetricsExport:

@@ -88,7 +88,6 @@ def _can_draw(wanted: bool | None) -> bool:
 
 
 def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) -> None:
-    from swarmlab.laboratory.experiment.measures import better_direction
 
     metrics = [
         (name, *(format_metric(run, name) if name in run.metrics else "" for run in runs.values())) for name in names
@@ -116,8 +115,8 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
 
     show_rows(facts, columns("RUN"), output=output)
     print()
-    own = {name: better for run in runs.values() for name, better in run.directions.items()}
-    way = Column[tuple[str, ...]]("BETTER", lambda row: better_direction(row[0], own))
+    better = {name: run.describe(name).better for run in runs.values() for name in run.metrics}
+    way = Column[tuple[str, ...]]("BETTER", lambda row: better[row[0]])
     show_rows(metrics, [*columns("METRIC"), way], output=output)
     for name, run in runs.items():
         for note in run.notes:

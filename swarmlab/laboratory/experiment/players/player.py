@@ -12,6 +12,8 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
 from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.laboratory.experiment.batch_results import WorkMeter
+from swarmlab.laboratory.experiment.meter import Meter
 from swarmlab.laboratory.experiment.move_settings import can_move
 from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB, PlatformProfile
 from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePlayer
@@ -21,9 +23,12 @@ from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, Pool
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
+from swarmlab.laboratory.experiment.plugin_results import PluginMeter
 from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
+from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 from swarmlab.laboratory.experiment.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.usage_meter import UsageMeter
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.notes import (
     Note,
@@ -90,19 +95,21 @@ def create_player(
     on_record: Recorder,
     spans: list[int],
     measure: Callable[[ObservedCluster], RunMetrics],
-    observers: Sequence[RunObserver],
+    watch: RunObserver | None,
 ) -> tuple[ObservedCluster, WorkloadPlayer, RunMetrics]:
     """Return a new cluster, its player, and the metrics that `measure` creates for it.
 
-    `spans` gets the real nanoseconds of each decision. `observers` need commits, which a pool does not have.
+    `spans` gets the real nanoseconds of each decision. `watch` needs commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
     has_meter = needs_meter(trace, host)
-    if not observers and not has_meter and not trace.usage and not prepared.started and is_pool_run(run, trace, host):
+    if not watch and not has_meter and not trace.usage and not prepared.started and is_pool_run(run, trace, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
-        return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
+        pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
+        metrics.complete(WorkMeter(trace, pool, pool_player.progress), PluginMeter(pool))
+        return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
     is_exact = bool(trace.jobs or trace.usage)
     cluster = found_virtual_cluster(
@@ -121,16 +128,14 @@ def create_player(
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)
     _apply_profile(prepared.profile, cluster, metrics)
-    if has_meter:  # Most runs can save these imports.
+    if has_meter and host.hooks.powers:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.power.power_controller import PowerController
-        from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 
-        power = metrics.power = PowerMeter(cluster, run.warmup)
-        if host.hooks.powers:
-            others = trace.start.others if trace.start else ()
-            PowerController(cluster, {nodes[machine].id for machine, _ in others})
-    for observer in observers:
-        observer(cluster, prepared.end)
+        others = trace.start.others if trace.start else ()
+        PowerController(cluster, {nodes[machine].id for machine, _ in others})
+    if watch:
+        watch(cluster, prepared.end)
+    scene = None if trace.jobs else record_scene(run, cluster, prepared.end, of_scenario=False)
     create = TracePlayer if prepared.elastic is None else partial(ElasticTracePlayer, prepared.elastic)
     player = create(
         trace,
@@ -138,28 +143,33 @@ def create_player(
         cluster,
         [node.id for node in nodes],
         prepared.rejected,
-        metrics.count_restarts,
+        metrics.tasks.count_restarts,
         run.preemption_cost,
         run.checkpoint,
     )
     if prepared.started:
         player.start_tasks(prepared.started)
-        metrics.count_started(cluster.view.count(api.Task))
-    if trace.usage:
-        from swarmlab.laboratory.experiment.usage_meter import UsageMeter
-
-        usage = UsageMeter(trace, cluster, player, run.warmup, [node.id for node in nodes])
-        metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
-        metrics.read_overload = lambda: usage.overload
-        if metrics.arm_recorder:
-            metrics.arm_recorder.read_shares = usage.read_node_shares
-        if has_meter:
-            power.pop_cpu_seconds, usage.on_sample = usage.pop_cpu_seconds, power.end_periods
+        metrics.tasks.add_placements([(cluster.events.start, cluster.events.start)] * cluster.view.count(api.Task))
+    usage = UsageMeter(trace, cluster, player, run.warmup, [node.id for node in nodes]) if trace.usage else None
+    power = PowerMeter(cluster, run.warmup, usage) if has_meter else None
+    work, plugins = WorkMeter(trace, cluster, player.progress), PluginMeter(cluster, power.periods if power else ())
+    metrics.complete(usage, scene, work, power, plugins, read_shares=usage.read_node_shares if usage else None)
     if prepared.rollouts and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts
 
-        OptInRollouts(cluster, prepared.rollouts, metrics.task_counter.uncounted)
+        OptInRollouts(cluster, prepared.rollouts, metrics.tasks.uncounted)
     return cluster, player, metrics
+
+
+def record_scene(run: Run, cluster: CommittingCluster, end: api.Duration, *, of_scenario: bool) -> Meter | None:
+    """Return the recorder of the scene, if the run wants one."""
+    if not run.scene:
+        return None
+    from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+
+    scene = SceneObserver(run, of_scenario=of_scenario)
+    scene.follow(cluster, end)
+    return scene
 
 
 def _load_platform_host(profile: PlatformProfile, host: Host) -> Host:
@@ -176,7 +186,7 @@ def _apply_profile(profile: PlatformProfile, cluster: VirtualCluster, metrics: R
     if profile.has_pods:
         from swarmlab.laboratory.experiment.platforms.pods import PodFailover
 
-        PodFailover(cluster, metrics.count_restarts)
+        PodFailover(cluster, metrics.tasks.count_restarts)
     if profile.moves_by_update and cluster.rebalancer is not None:
         from swarmlab.laboratory.experiment.platforms.promises import follow_docker_promises
 

@@ -20,8 +20,8 @@ from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
-from swarmlab.laboratory.experiment.run_metrics import FAILED
 from swarmlab.laboratory.experiment.runs import EndlessPreemption
+from swarmlab.laboratory.experiment.task_meter import FAILED
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host

@@ -7,39 +7,52 @@ from collections.abc import Callable, Sequence
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster, power_state
 from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.laboratory.experiment.meter import Meter
 from swarmlab.laboratory.experiment.power.machine_labels import PRICE
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.usage_meter import UsageMeter
+from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import WHOLE, NodePeriod
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
 from swarmlab.scheduling.scheduler.queue.node_units import to_units
 
 
-class PowerMeter:
-    """Measures the machines of a cluster that has no tasks yet, from the end of the warm-up on."""
+class PowerMeter(Meter):
+    """Measures the machines from the end of the warm-up on. `usage` knows the CPU time that they serve."""
 
-    def __init__(self, cluster: VirtualCluster, warmup: api.Duration) -> None:
-        self._cluster, self._warmup = cluster, warmup
+    period = Period.TOTALS
+
+    def __init__(self, cluster: VirtualCluster, warmup: api.Duration, usage: UsageMeter | None) -> None:
+        self._cluster, self._warmup, self._usage = cluster, warmup, usage
         self._nodes = {node.id: node for node in cluster.view.nodes()}
         #: {node: start of its present period}
         self._since = dict.fromkeys(self._nodes, warmup)
         #: Reserved nano-CPUs and thousandths of GPUs.
         self._cpus: Counter[api.NodeId] = Counter()
         self._gpus: Counter[api.NodeId] = Counter()
-        self._periods: list[NodePeriod] = []
+        self.periods: list[NodePeriod] = []
         self._boots: list[api.Duration] = []
-        #: Returns the CPU time of a node since the last call, if the workload has usage.
-        self.pop_cpu_seconds: Callable[[api.NodeId], float] | None = None
+        self._has_mark = False
         cluster.is_metered = True
-        cluster.subscribe(self._on_commit)
+        for task in filter(occupies_node, cluster.view.tasks()):
+            self._reserve(task, 1)
+        if usage:
+            usage.listeners.append(self._end_periods)
 
-    def end_periods(self) -> None:
-        """Begin a new period on each machine."""
+    def mark_end(self) -> None:
+        if not self._has_mark:  # Later ones would cost a period for each node and start.
+            self._has_mark = True
+            self._end_periods()
+
+    def _end_periods(self) -> None:
         for node in self._nodes:
             self._end_period(node)
 
-    def read(self, end: api.Duration) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
-        """Return the metrics and the periods until `end`, which has passed."""
-        self.end_periods()
-        periods = _cut(self._periods, end)
+    def finish(self, result: RunResult) -> RunResult:
+        self._end_periods()
+        end = result.ends[self.period]
+        periods = self.periods[:] = _cut(self.periods, end)
         powered = [period for period in periods if period.state in ("on", "booting")]
         off_hours = math.fsum(_hours(period) for period in periods if period.state == "off")
         metrics = {
@@ -49,9 +62,10 @@ class PowerMeter:
         }
         if any(PRICE in node.spec.annotations.labels for node in self._nodes.values()):
             metrics["node_cost"] = math.fsum(_hours(period) * float(period.labels.get(PRICE, 0)) for period in powered)
-        return metrics, periods
+        late = _describe_late_totals(periods, result.ends[Period.AVERAGES])
+        return result.with_metrics(metrics).with_notes(after=to_notes(NoteCode.LATE_TOTALS, late))
 
-    def _on_commit(self, event: Committed) -> None:
+    def on_commit(self, event: Committed) -> None:
         for change in event.changes:
             new = change.object
             if type(new) is api.Node:
@@ -60,19 +74,22 @@ class PowerMeter:
                     self._boots.append(self._cluster.elapsed)
                 self._nodes[new.id] = new
             elif type(new) is api.Task and (sign := occupancy_change(change)):
-                self._end_period(new.node_id)
-                cpus, _, gpus = to_units(reservation_of(new.spec))
-                self._cpus[new.node_id] += sign * cpus
-                self._gpus[new.node_id] += sign * gpus
+                self._reserve(new, sign)
+
+    def _reserve(self, task: api.Task, sign: int) -> None:
+        self._end_period(task.node_id)
+        cpus, _, gpus = to_units(reservation_of(task.spec))
+        self._cpus[task.node_id] += sign * cpus
+        self._gpus[task.node_id] += sign * gpus
 
     def _end_period(self, node_id: api.NodeId) -> None:
         node, start, end = self._nodes[node_id], self._since[node_id], self._cluster.elapsed
         if end > start:
             state, labels = power_state(node), node.spec.annotations.labels
             cpus, gpus = (self._cpus[node_id] / 1e9, self._gpus[node_id] / WHOLE) if state == "on" else (0.0, 0.0)
-            if self.pop_cpu_seconds is not None:
-                cpus = self.pop_cpu_seconds(node_id) / ((end - start) / 1e9)
-            self._periods.append(NodePeriod(api.node_name(node), labels, state, cpus, gpus, start / 1e9, end / 1e9))
+            if self._usage:
+                cpus = self._usage.pop_cpu_seconds(node_id) / ((end - start) / 1e9)
+            self.periods.append(NodePeriod(api.node_name(node), labels, state, cpus, gpus, start / 1e9, end / 1e9))
             self._since[node_id] = end
 
 
@@ -85,7 +102,7 @@ def occupancy_change(change: api.Change) -> int:
     return occupies_node(new) - (isinstance(old, api.Task) and occupies_node(old))
 
 
-def describe_late_totals(periods: Sequence[NodePeriod], averaged: api.Duration) -> list[str]:
+def _describe_late_totals(periods: Sequence[NodePeriod], averaged: api.Duration) -> list[str]:
     """Return a note if most of a total accrues after the time averages have ended. Energy is a mix of these three."""
     weights: dict[str, Callable[[NodePeriod], float]] = {
         "node hours": lambda period: period.state in ("on", "booting"),

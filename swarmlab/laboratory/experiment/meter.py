@@ -1,0 +1,28 @@
+"""The interface of all that measures or records a run."""
+
+from collections.abc import Mapping
+
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+
+class Meter:
+    """Observes a run, and never advances its time. A meter overrides the methods that it needs."""
+
+    period = Period.AVERAGES
+
+    def on_commit(self, event: Committed) -> None:
+        """Follow a change of the cluster."""
+
+    def sample(self, _: SchedulerView | None, /) -> Mapping[str, float]:
+        """Return {series: value}, whose means become metrics. The view is None if the last one still holds."""
+        return {}
+
+    def mark_end(self) -> None:
+        """Keep what `finish` needs if the averages end now. Each later start of a waiting task repeats the call."""
+
+    def finish(self, result: RunResult) -> RunResult:
+        """Return the result with the readings until `result.ends[self.period]`. The run may have gone on since."""
+        return result

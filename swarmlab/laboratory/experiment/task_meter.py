@@ -1,0 +1,111 @@
+"""Counts the placements, restarts and moves of a run, and the waits of its tasks."""
+
+from array import array
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.framework.metrics.quality import percentile
+from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
+from swarmlab.scheduling.moves import is_move
+
+#: States of tasks that ended unexpectedly.
+FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED, api.TaskState.ORPHANED)
+# Read for every task of every commit: a name of the module is faster than one of the class.
+_ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
+_UPDATED = api.ChangeKind.UPDATED
+
+
+class TaskMeter(Meter):
+    """Counters that are updated with each commit of a run."""
+
+    def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
+        self._cluster, self._since = cluster, api.after(cluster.events.start, warmup)
+        #: Creation times and waiting times of all tasks that got a node.
+        self._created, self._wait_times = array("q"), array("q")
+        #: Number of running tasks that were lost, because they or their machine failed.
+        self.restarts = 0
+        #: Number of placements and of moves during the warm-up.
+        self._warmup_placements = self._warmup_moves = 0
+        #: Current number of pending tasks.
+        self.waiting = 0
+        #: Services whose tasks are being replaced like for like. Their placements would dilute the waits.
+        self.uncounted = set[api.ServiceId]()
+
+    @property
+    def has_placed(self) -> bool:
+        """Whether any task has had a node."""
+        return bool(self._created)
+
+    def end_warmup(self) -> None:
+        """Reset the counters of placements, restarts and moves."""
+        self.restarts, self._warmup_placements, self._warmup_moves = 0, len(self._created), self._cluster.moves
+
+    def add_placements(self, placements: Sequence[tuple[int, int]]) -> None:
+        """Count tasks that got a node without a commit: (creation, placement) of each."""
+        self._created.extend([created for created, _ in placements])
+        self._wait_times.extend([placed - created for created, placed in placements])
+
+    def count_restarts(self, tasks: int) -> None:
+        """Count running tasks that were deleted to start again, which no commit shows."""
+        self.restarts += tasks
+
+    def on_commit(self, event: Committed) -> None:
+        for change in event.changes:
+            new, old = change.object, change.old
+            if change.kind is not _UPDATED:
+                if type(new) is api.Task and is_pending(new):
+                    self.waiting += 1 if change.kind is api.ChangeKind.CREATED else -1
+                continue
+            if type(new) is api.Task:
+                assert isinstance(old, api.Task)
+                state, before = new.status.state, old.status.state
+                if before < _ASSIGNED:
+                    self.waiting += is_pending(new) - is_pending(old)
+                if state is before:
+                    continue
+                if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
+                    created = (new.meta.updated_at if is_excluded(old) else new.meta.created_at) or api.Instant(0)
+                    self._created.append(created)
+                    self._wait_times.append((new.meta.updated_at or created) - created)
+                elif before is _RUNNING and state in FAILED and is_live(old):
+                    self.restarts += 1
+            elif type(new) is api.Node:
+                assert isinstance(old, api.Node)
+                if new.status.state is api.NodeState.DOWN and old.status.state is not api.NodeState.DOWN:
+                    tasks = event.view.tasks_on(new.id)
+                    self.restarts += sum(task.status.state is _RUNNING and is_live(task) for task in tasks)
+
+    def sample(self, _: object) -> dict[str, float]:
+        return {"waiting": float(self.waiting), "moves": float(self._cluster.moves)}
+
+    def mark_end(self) -> None:
+        self._ended = self._cluster.view, self._cluster.events.now, self.restarts, self._cluster.moves
+
+    def finish(self, result: RunResult) -> RunResult:
+        view, end, restarts, moves = self._ended
+        metrics = self.read(view.tasks(), end) | {"restarts": restarts, "moves": moves - self._warmup_moves}
+        metrics["disruption"] = (metrics["moves"] + restarts) / max(metrics["placed"], 1.0)
+        return result.with_metrics(metrics)
+
+    def read(self, tasks: Iterable[api.Task], now: api.Instant) -> dict[str, float]:
+        """Return the metrics after the warm-up. Tasks that are still pending count with their wait until `now`."""
+        created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
+        is_placed = created + wait_times <= now
+        created, wait_times = created[is_placed], wait_times[is_placed]
+        waiting = [task.meta.created_at or now for task in tasks if is_pending(task) and not is_move(task)]
+        still = now - np.array([at for at in waiting if at >= self._since], np.int64)
+        waits = np.concatenate([wait_times[created >= self._since], still]) / 1e9
+        return {
+            "pending_seconds_p50": percentile(waits, 0.5),
+            "pending_seconds_p90": percentile(waits, 0.9),
+            "pending_seconds_p99": percentile(waits, 0.99),
+            "unplaced": len(still) / len(waits) if len(waits) else 0.0,
+            "placed": float(len(created) - self._warmup_placements),
+            "restarts": float(self.restarts),
+        }
