@@ -18,15 +18,25 @@ def _within(package: str, moved: dict[str, str]) -> dict[str, str]:
     return {f"{package}.{old}": f"{package}.{new}" for old, new in moved.items()}
 
 
+_METERS = """arm_recorder batch_results custom_metrics decision_log job_metrics job_outcomes load_series measures
+plugin_results reason_recorder recorded_waits repacking run_metrics scenario_meter scene_observer size_history
+usage_meter violation_meter"""
+_EXECUTION = """backends candidate_process experiment_snapshot fixed_inputs output_paths paired_runs results run_keys
+run_reuse run_store version_process versions"""
 #: {earlier path: present path}. The modules of a package went with it, unless they have a row of their own.
 MOVED = _within(
     "swarmlab",
     {
+        # The paths of release 0.9, and those that the same modules had in 0.5.
+        **_into("laboratory.experiment.meters", "laboratory.experiment", _METERS),
+        **_into("laboratory.experiment.meters", "experiment", _METERS),
+        **_into("laboratory.experiment.execution", "laboratory.experiment", _EXECUTION),
+        **_into("laboratory.experiment.execution", "experiment", _EXECUTION),
         # The paths of release 0.8.
         **_into("laboratory.experiment", "laboratory.ab", "instances"),
         **_into("laboratory.experiment.platforms", "laboratory.ab", "platform_choice"),
-        "studies.strategy_search.baseline_cache": "laboratory.experiment.run_store",
-        "strategy_search.baseline_cache": "laboratory.experiment.run_store",
+        "studies.strategy_search.baseline_cache": "laboratory.experiment.execution.run_store",
+        "strategy_search.baseline_cache": "laboratory.experiment.execution.run_store",
         # The paths of release 0.7.
         **_within("scheduling.scheduler", {"data_returns": "refusals", "group_placer": "placer"}),
         **_within("scheduling.scheduler", {"predecessors": "claims", "replica_placer": "steps"}),

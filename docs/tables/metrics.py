@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from tables.markdown import table
 
 PAGE = Path(__file__).resolve().parents[1] / "reference/metrics.md"

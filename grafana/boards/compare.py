@@ -46,7 +46,7 @@ from boards.arms import (
     node_tasks,
     placements,
 )
-from swarmlab.laboratory.experiment.measures import OVERLOAD, metric_info
+from swarmlab.laboratory.experiment.meters.measures import OVERLOAD, metric_info
 
 RUN = "run=${run:doublequote}"
 ARMS = f"{RUN},{CHOSEN}"

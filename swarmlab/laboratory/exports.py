@@ -1,7 +1,7 @@
 """The names that notebooks and scripts import from `swarmlab.laboratory`. They stay when modules move."""
 
 from swarmlab.edges.disk.recording import frames_of
-from swarmlab.laboratory.experiment.results import load as load_result
+from swarmlab.laboratory.experiment.execution.results import load as load_result
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.python_comparison import ComparisonResult, compare
 from swarmlab.laboratory.python_run import load_runs, run_workload

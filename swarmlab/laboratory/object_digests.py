@@ -16,7 +16,7 @@ from types import CodeType, GetSetDescriptorType, MappingProxyType
 import numpy as np
 
 from swarmlab.laboratory.ab.chance import list_code_names
-from swarmlab.laboratory.experiment.run_keys import has_changed_since_import
+from swarmlab.laboratory.experiment.execution.run_keys import has_changed_since_import
 from swarmlab.plugin.hosting.frozen_code import is_library, list_imported_modules, read_module_code
 from swarmlab.plugin.hosting.loading import SHIPPED
 

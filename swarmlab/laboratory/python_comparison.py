@@ -21,12 +21,12 @@ from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
-from swarmlab.laboratory.experiment.output_paths import check_outputs
+from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
+from swarmlab.laboratory.experiment.execution.results import make_results_directory, require_own_tables
+from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
-from swarmlab.laboratory.experiment.results import make_results_directory, require_own_tables
 from swarmlab.laboratory.experiment.run_host import list_specs
-from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import (
     Arm,
     EndlessPreemption,

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from swarmlab.cli.diagnosis.explain import _has_suggestions
 from swarmlab.cli.laboratory.reproduce.queues import _differing
 from swarmlab.laboratory import run_workload
-from swarmlab.laboratory.experiment.scene_observer import _steps
+from swarmlab.laboratory.experiment.meters.scene_observer import _steps
 from swarmlab.laboratory.traces.formats.submit_line import _read_options
 from swarmlab.laboratory.traces.sources import _describe_excess
 from swarmlab.serving.page.scene import SlotChange

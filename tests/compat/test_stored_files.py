@@ -11,7 +11,7 @@ from command_line import run_command
 from compat.releases import RELEASES, ROOT, find_lost_fields, find_releases, for_each_file, for_each_release
 
 from swarmlab.laboratory import load_result, load_runs
-from swarmlab.laboratory.experiment import run_metrics
+from swarmlab.laboratory.experiment.meters import run_metrics
 
 #: Metrics that measure the machine.
 REAL_TIMES = {"decision_ms_p50", "decision_ms_p99", "run_seconds"}

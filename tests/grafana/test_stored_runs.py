@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from swarmlab.cli.laboratory import grafana_folder
 from swarmlab.laboratory.experiment import simulate as simulation
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.reports.chart import ARMS
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"

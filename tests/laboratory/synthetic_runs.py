@@ -6,7 +6,7 @@ import numpy as np
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.backends import JobResult, RunJob, run_job
+from swarmlab.laboratory.experiment.execution.backends import JobResult, RunJob, run_job
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 
 METRICS = ("pending_seconds_p99", "allocation_cpu", "fragmentation_cpu", "fragmentation_memory", "moves", "restarts")

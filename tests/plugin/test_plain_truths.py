@@ -6,7 +6,7 @@ import pytest
 from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import apart

@@ -8,7 +8,7 @@ from typing import TypeVar
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.formats.notation.errors import UsageError, suggest_names
 from swarmlab.framework.process.resources import count_processors
-from swarmlab.laboratory.experiment.backends import ProcessPool
+from swarmlab.laboratory.experiment.execution.backends import ProcessPool
 
 A = TypeVar("A")
 R = TypeVar("R")

@@ -6,7 +6,7 @@ from fnmatch import fnmatchcase
 from typing import Literal, NamedTuple, TypeAlias
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.measures import (
+from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
     DENSITY,
     EXCESS,

@@ -18,9 +18,9 @@ from swarmlab.framework.component import derived_rng
 from swarmlab.laboratory.ab.metric_changes import BETTER, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.backends import Backend, JobResult, RunJob
-from swarmlab.laboratory.experiment.measures import measure_of, metric_info
-from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.backends import Backend, JobResult, RunJob
+from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.meters.measures import measure_of, metric_info
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 
 Pair = tuple[RunResult, RunResult]

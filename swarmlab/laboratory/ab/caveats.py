@@ -12,7 +12,7 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
-from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices
+from swarmlab.laboratory.experiment.meters.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices
 from swarmlab.laboratory.experiment.runs import JobClassResult, RunResult
 
 #: Results of (baseline, candidate) for each seed.

@@ -36,7 +36,7 @@ from swarmlab.laboratory.ab.verdict_rule import (
     list_harms,
     list_prices,
 )
-from swarmlab.laboratory.experiment.measures import (
+from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
     ESTIMATES,
     UNDONE_WORK,

@@ -28,7 +28,7 @@ from swarmlab.laboratory.ab.metric_changes import (
     to_columns,
 )
 from swarmlab.laboratory.ab.verdict_rule import Ruling, rule_inconclusive
-from swarmlab.laboratory.experiment.measures import find_metric, require_comparable
+from swarmlab.laboratory.experiment.meters.measures import find_metric, require_comparable
 
 _FORM = re.compile(r"\s*([a-z][a-z0-9_]*)\s*(<=|>=)\s*([+-]?)([0-9]*\.?[0-9]+)\s*(%?)\s*")
 WANTED = (

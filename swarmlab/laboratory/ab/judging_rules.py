@@ -11,7 +11,7 @@ from swarmlab.laboratory.ab.request import TrialRequest
 from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
-from swarmlab.laboratory.experiment.measures import ESTIMATES, parse_measures
+from swarmlab.laboratory.experiment.meters.measures import ESTIMATES, parse_measures
 from swarmlab.laboratory.experiment.runs import (
     WITHOUT_ESTIMATES,
 )

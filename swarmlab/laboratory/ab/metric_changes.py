@@ -18,7 +18,7 @@ from swarmlab.laboratory.ab.intervals import (
     intervals,
     rare_interval,
 )
-from swarmlab.laboratory.experiment.measures import Measure, MetricInfo, metric_info
+from swarmlab.laboratory.experiment.meters.measures import Measure, MetricInfo, metric_info
 
 #: Metrics of (baseline, candidate) for each seed, in order.
 MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]

@@ -9,7 +9,7 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version
-from swarmlab.laboratory.experiment.measures import MAKESPAN
+from swarmlab.laboratory.experiment.meters.measures import MAKESPAN
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
 
 #: A value of `Comparison.basis`.

@@ -10,9 +10,9 @@ from swarmlab.laboratory.ab.judging_rules import with_rules
 from swarmlab.laboratory.ab.request import TrialRequest
 from swarmlab.laboratory.ab.seeds import with_seeds
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.backends import RunJob
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings
-from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
+from swarmlab.laboratory.experiment.execution.backends import RunJob
+from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, check_shared_settings, load_arms
 from swarmlab.laboratory.experiment.platforms.platform_choice import find_platform
 from swarmlab.laboratory.experiment.platforms.profiles import (
@@ -29,7 +29,7 @@ from swarmlab.laboratory.traces.sources import (
 from swarmlab.plugin import Catalog
 
 if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.versions import CodeVersion
+    from swarmlab.laboratory.experiment.execution.versions import CodeVersion
 
 
 class Experiment(NamedTuple):
@@ -106,7 +106,7 @@ def _check_out(refs: Sequence[str], say: Callable[[str], None]) -> dict[str, "Co
     """Return {ref: its commit}. An empty one stands for the working copy."""
     if not any(refs):
         return {}
-    from swarmlab.laboratory.experiment.versions import check_out  # Most experiments can save this import.
+    from swarmlab.laboratory.experiment.execution.versions import check_out  # Most experiments can save this import.
 
     return {ref: check_out(ref, say, has_working_copy="" in refs) for ref in sorted(set(refs) - {""})}
 

@@ -10,8 +10,8 @@ from swarmlab.api.quantities import format_duration, natural_sort_key
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
-from swarmlab.laboratory.experiment.measures import OVERLOAD
-from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
+from swarmlab.laboratory.experiment.meters.measures import OVERLOAD
+from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement, read_placements
 from swarmlab.laboratory.experiment.runs import Arm, RunReasons, RunResult, WaitCause
 
 #: Equal placements at most this far apart are the same decision, since any further message shifts the later ones a

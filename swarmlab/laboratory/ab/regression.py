@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
-from swarmlab.laboratory.experiment.measures import VIOLATIONS
+from swarmlab.laboratory.experiment.meters.measures import VIOLATIONS
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
 

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.laboratory.ab.summary import format_amount
-from swarmlab.laboratory.experiment.recorded_waits import measured_jobs
+from swarmlab.laboratory.experiment.meters.recorded_waits import measured_jobs
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 

@@ -10,7 +10,7 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.measures import (
+from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
     ESTIMATES,
     has_jobs,

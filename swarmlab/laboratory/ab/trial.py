@@ -46,9 +46,9 @@ from swarmlab.laboratory.ab.trial_report import (
     lacks_failures,
 )
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE
-from swarmlab.laboratory.experiment.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.measures import ADVISORY, find_metric
-from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob
+from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 from swarmlab.laboratory.traces.notes import (
     ABOUT_INPUT,

@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.reason_recorder import RecordedPlacement, read_placements
-from swarmlab.laboratory.experiment.results import (
+from swarmlab.laboratory.experiment.execution.results import (
     RUN_COLUMNS,
     RUN_FILES,
     load,
@@ -24,6 +23,7 @@ from swarmlab.laboratory.experiment.results import (
     save,
     write_rows,
 )
+from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement, read_placements
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path

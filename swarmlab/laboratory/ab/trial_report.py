@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.intervals import interim_looks
 from swarmlab.laboratory.ab.site_replay import (
     ReplayGap,
 )
-from swarmlab.laboratory.experiment.measures import DECISION_TIMES
+from swarmlab.laboratory.experiment.meters.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.platforms.profiles import PROFILES
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunResult
 from swarmlab.laboratory.traces.notes import (

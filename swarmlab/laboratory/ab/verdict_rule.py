@@ -13,7 +13,14 @@ from swarmlab.laboratory.ab.metric_changes import (
     MetricPairs,
     to_columns,
 )
-from swarmlab.laboratory.experiment.measures import EXCESS, LOST_WORK, UNDONE_FLOOR, UNDONE_WORK, VIOLATIONS, has_jobs
+from swarmlab.laboratory.experiment.meters.measures import (
+    EXCESS,
+    LOST_WORK,
+    UNDONE_FLOOR,
+    UNDONE_WORK,
+    VIOLATIONS,
+    has_jobs,
+)
 
 #: Values of `Ruling.basis`. Only the price differs; a gain that would outweigh a loss or the price is not decided yet;
 #: the metrics of one aim contradict each other.

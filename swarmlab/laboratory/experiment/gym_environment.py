@@ -17,8 +17,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import parse_long_duration
 from swarmlab.framework.component.virtual_time import EPOCH
-from swarmlab.laboratory.experiment.load_series import resources_of
-from swarmlab.laboratory.experiment.measures import ADVISORY, ESTIMATES, find_metric, parse_measures
+from swarmlab.laboratory.experiment.meters.load_series import resources_of
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY, ESTIMATES, find_metric, parse_measures
+from swarmlab.laboratory.experiment.meters.repacking import empty_view
+from swarmlab.laboratory.experiment.meters.run_metrics import SAMPLE_COUNT, ClusterSample
 from swarmlab.laboratory.experiment.placement_policy import (
     Observation,
     PlacementPolicy,
@@ -27,8 +29,6 @@ from swarmlab.laboratory.experiment.placement_policy import (
     save_policy,
 )
 from swarmlab.laboratory.experiment.players.trace_objects import node_of
-from swarmlab.laboratory.experiment.repacking import empty_view
-from swarmlab.laboratory.experiment.run_metrics import SAMPLE_COUNT, ClusterSample
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate_trace
 from swarmlab.laboratory.traces.sources import open_machines, open_trace, with_cluster

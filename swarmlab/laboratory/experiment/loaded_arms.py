@@ -26,7 +26,7 @@ from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.registry import MOVER
 
 if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.versions import CodeVersion
+    from swarmlab.laboratory.experiment.execution.versions import CodeVersion
 
 
 class LoadedArm(NamedTuple):

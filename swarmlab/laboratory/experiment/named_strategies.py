@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
 from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.plugin import STRATEGY_LABEL, Host, parse_choice
 from swarmlab.plugin.hosting.loading import is_file

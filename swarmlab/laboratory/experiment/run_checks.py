@@ -2,17 +2,12 @@
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.control_plane.virtual.simulation import (
-    find_settings,
-)
+from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.laboratory.experiment.platforms.profiles import choose_profile
 from swarmlab.laboratory.experiment.power.machine_labels import check_machines, needs_meter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.trace import (
-    STACK_SERVICES,
-    is_service,
-)
+from swarmlab.laboratory.traces.trace import STACK_SERVICES, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.moves import MOVE_TIMEOUT
 

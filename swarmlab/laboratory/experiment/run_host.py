@@ -7,21 +7,14 @@ from contextlib import ExitStack, contextmanager
 from msgspec.structs import replace
 
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
-from swarmlab.control_plane.virtual.simulation import (
-    find_settings,
-    load_simulation_host,
-)
-from swarmlab.laboratory.experiment.candidate_process import open_catalog
+from swarmlab.control_plane.virtual.simulation import find_settings, load_simulation_host
+from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.frozen_code import read_code
-from swarmlab.plugin.hosting.loading import (
-    Catalog,
-    queue_specs,
-    with_offers,
-)
+from swarmlab.plugin.hosting.loading import Catalog, queue_specs, with_offers
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.slow_hooks import SlowHooks
 

@@ -5,22 +5,14 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
-from swarmlab.control_plane.virtual.simulation import (
-    ObservedCluster,
-)
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.meters.repacking import empty_view
 from swarmlab.laboratory.experiment.players.job_gate import describe_missing
-from swarmlab.laboratory.experiment.repacking import empty_view
 from swarmlab.laboratory.experiment.runs import Run, RunReasons, RunResult
 from swarmlab.laboratory.traces import ENDLESS, Trace
-from swarmlab.laboratory.traces.notes import (
-    Note,
-    NoteCode,
-    to_notes,
-)
-from swarmlab.laboratory.traces.trace import (
-    NO_JOB,
-)
+from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
+from swarmlab.laboratory.traces.trace import NO_JOB
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.task_states import is_live

@@ -11,14 +11,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
-from swarmlab.laboratory.experiment.measures import MAKESPAN, MetricInfo, metric_info
-from swarmlab.laboratory.traces.notes import (
-    ABOUT_INPUT,
-    ABOUT_PLACEMENT,
-    ABOUT_PLUGINS,
-    Note,
-    select_texts,
-)
+from swarmlab.laboratory.experiment.meters.measures import MAKESPAN, MetricInfo, metric_info
+from swarmlab.laboratory.traces.notes import ABOUT_INPUT, ABOUT_PLACEMENT, ABOUT_PLUGINS, Note, select_texts
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 

@@ -8,26 +8,17 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.api.quantities import parse_duration
-from swarmlab.control_plane.virtual.simulation import (
-    ObservedCluster,
-    find_settings,
-)
-from swarmlab.laboratory.experiment.job_outcomes import pending_share
-from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.control_plane.virtual.simulation import ObservedCluster, find_settings
+from swarmlab.laboratory.experiment.meters.job_outcomes import pending_share
+from swarmlab.laboratory.experiment.meters.measures import Period
+from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter, with_decision
+from swarmlab.laboratory.experiment.meters.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.players.player import RunObserver, record_scene
 from swarmlab.laboratory.experiment.players.trace_player import describe_waiting
-from swarmlab.laboratory.experiment.plugin_results import PluginMeter, with_decision
 from swarmlab.laboratory.experiment.run_checks import check_scenario, check_times
-from swarmlab.laboratory.experiment.run_metrics import RunMetrics
-from swarmlab.laboratory.experiment.run_notes import (
-    list_move_notes,
-    list_plugin_notes,
-)
+from swarmlab.laboratory.experiment.run_notes import list_move_notes, list_plugin_notes
 from swarmlab.laboratory.experiment.runs import Run, RunResult
-from swarmlab.laboratory.traces.notes import (
-    NoteCode,
-    to_notes,
-)
+from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 
@@ -48,7 +39,7 @@ def simulate_scenario(
 
     `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
     """
-    from swarmlab.laboratory.experiment.scenario_meter import ScenarioMeter
+    from swarmlab.laboratory.experiment.meters.scenario_meter import ScenarioMeter
     from swarmlab.sim import Regret, load_scenario, play_scenario
 
     check_scenario(run, host)

@@ -6,13 +6,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from swarmlab.laboratory.experiment.candidate_process import are_built_in
-from swarmlab.laboratory.experiment.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.meters.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.named_strategies import list_scenario_strategies, list_trace_strategies
 from swarmlab.laboratory.experiment.players.player import RunObserver
 from swarmlab.laboratory.experiment.resolve import resolve_run
 from swarmlab.laboratory.experiment.run_host import list_specs, open_host
-from swarmlab.laboratory.experiment.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.experiment.scenario_run import simulate_scenario
 from swarmlab.laboratory.experiment.trace_preparation import prepare_trace
@@ -20,14 +20,9 @@ from swarmlab.laboratory.experiment.trace_run import RunCallbacks, TraceRun
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.log_beginning import earlier_period
 from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
-from swarmlab.laboratory.traces.trace import (
-    report_notes,
-    to_input_notes,
-)
+from swarmlab.laboratory.traces.trace import report_notes, to_input_notes
 from swarmlab.plugin import Host, Strategy
-from swarmlab.plugin.hosting.loading import (
-    Catalog,
-)
+from swarmlab.plugin.hosting.loading import Catalog
 
 
 def simulate(

@@ -18,9 +18,7 @@ from swarmlab.laboratory.experiment.players.started_tasks import find_started
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.laboratory.experiment.players.trace_player import AFTER
 from swarmlab.laboratory.experiment.run_checks import check_times, check_trace
-from swarmlab.laboratory.experiment.run_notes import (
-    describe_unused_input,
-)
+from swarmlab.laboratory.experiment.run_notes import describe_unused_input
 from swarmlab.laboratory.experiment.run_start import (
     SETTLING,
     describe_empty_start,
@@ -35,18 +33,9 @@ from swarmlab.laboratory.traces.cluster_fit import fit_to_machines
 from swarmlab.laboratory.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.laboratory.traces.job_shapes import shape_for_machines
 from swarmlab.laboratory.traces.machines import SLURM_SITE
-from swarmlab.laboratory.traces.notes import (
-    Note,
-    NoteCode,
-    to_notes,
-)
+from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.start_nodes import redeploy
-from swarmlab.laboratory.traces.trace import (
-    NO_JOB,
-    SkippedRows,
-    describe_late_start,
-    report_notes,
-)
+from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
 from swarmlab.plugin import Host
 
 

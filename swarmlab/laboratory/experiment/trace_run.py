@@ -7,43 +7,25 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.virtual.simulation import (
-    ObservedCluster,
-)
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.metrics.quality import percentile
-from swarmlab.laboratory.experiment.decision_log import DecisionLog
-from swarmlab.laboratory.experiment.job_outcomes import unserved_share
-from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.laboratory.experiment.meters.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.meters.job_outcomes import unserved_share
+from swarmlab.laboratory.experiment.meters.measures import Period
+from swarmlab.laboratory.experiment.meters.plugin_results import with_decision
+from swarmlab.laboratory.experiment.meters.reason_recorder import to_pool_reasons
+from swarmlab.laboratory.experiment.meters.recorded_waits import recorded_wait_notes
+from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.players.player import PreparedTrace, RunObserver, create_player
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
-from swarmlab.laboratory.experiment.plugin_results import with_decision
 from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, needs_meter
-from swarmlab.laboratory.experiment.reason_recorder import to_pool_reasons
-from swarmlab.laboratory.experiment.recorded_waits import recorded_wait_notes
-from swarmlab.laboratory.experiment.run_metrics import ClusterSample, RunMetrics
-from swarmlab.laboratory.experiment.run_notes import (
-    describe_idle_end,
-    describe_tariff,
-    list_move_notes,
-)
-from swarmlab.laboratory.experiment.run_start import (
-    describe_end,
-    describe_placeless,
-    is_static,
-)
+from swarmlab.laboratory.experiment.run_notes import describe_idle_end, describe_tariff, list_move_notes
+from swarmlab.laboratory.experiment.run_start import describe_end, describe_placeless, is_static
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
-from swarmlab.laboratory.traces.notes import (
-    Note,
-    NoteCode,
-    to_notes,
-)
-from swarmlab.laboratory.traces.trace import (
-    NO_JOB,
-    is_service,
-)
+from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
+from swarmlab.laboratory.traces.trace import NO_JOB, is_service
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
@@ -77,7 +59,7 @@ class TraceRun:
         host.run_facts = RunFacts(run.decision_seed, EPOCH, _find_log_start(self._trace))
         self._has_totals = needs_meter(self._trace, host)
         self._cluster, self._player, self._metrics = create_player(
-            run, prepared, host, log, self._spans, self._create_metrics, callbacks.watch
+            run, prepared, host, log, self._spans, self._on_sample, callbacks.watch
         )
 
     def play(self) -> RunResult:
@@ -101,11 +83,6 @@ class TraceRun:
             raise Interrupted(result) from error
         except LimitExceeded as error:
             raise with_decision(error, self._player.describe_decision()) from error
-
-    def _create_metrics(self, cluster: ObservedCluster) -> RunMetrics:
-        prepared = self._prepared
-        counts = np.bincount(self._trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
-        return RunMetrics(self._run, cluster, prepared.specs, counts, prepared.end, self._on_sample)
 
     def _on_sample(self, sample: ClusterSample) -> None:
         if self._callbacks.on_sample is not None:

@@ -10,7 +10,7 @@ from swarmlab.framework.metrics.arm_sample import ArmLabels, ArmSample
 from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
 from swarmlab.framework.metrics.quality import percentile
 from swarmlab.framework.metrics.registry import Labels, MetricsSnapshot
-from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
+from swarmlab.laboratory.experiment.meters.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.laboratory.experiment.runs import RunResult
 
 

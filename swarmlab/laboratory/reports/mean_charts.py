@@ -7,7 +7,7 @@ from typing import NamedTuple
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import margin_of_error
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.reports.chart import (
     INK,
     LINE_STYLES,

@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.site_replay import to_metric_name
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.measures import ADVISORY, JOB_KINDS
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY, JOB_KINDS
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.aim_text import aim_lines
 from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.ab.sweep import SweepReport
-from swarmlab.laboratory.experiment.measures import DECISION_TIMES
+from swarmlab.laboratory.experiment.meters.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import plots
 from swarmlab.laboratory.reports.chart import ChartGrid, wrap_label

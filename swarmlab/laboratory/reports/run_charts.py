@@ -12,8 +12,8 @@ from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
-from swarmlab.laboratory.experiment.measures import metric_info
-from swarmlab.laboratory.experiment.recorded_waits import measured_jobs, recorded_waits
+from swarmlab.laboratory.experiment.meters.measures import metric_info
+from swarmlab.laboratory.experiment.meters.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import (
     FAINT,

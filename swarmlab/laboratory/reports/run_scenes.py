@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.ab.trial_report import TrialReport
+from swarmlab.laboratory.experiment.meters.scene_observer import SceneObserver, check_length
 from swarmlab.laboratory.experiment.runs import Interrupted, RunResult, RunScene
-from swarmlab.laboratory.experiment.scene_observer import SceneObserver, check_length
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.scene_charts import Series, clip, scene_charts
 from swarmlab.laboratory.traces.sources import is_scenario

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.serving.page.scene import SceneChart
 
 #: Charts of a scene.

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.candidate_process import open_catalog
+from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import Trace

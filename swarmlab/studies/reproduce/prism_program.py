@@ -34,8 +34,8 @@ def run_program(path: Path, instances: Sequence[PrismInstance], limits: Candidat
         Unsupported: This system cannot confine a process.
     """
     from swarmlab.framework.component.virtual_time import EPOCH
-    from swarmlab.laboratory.experiment.candidate_process import open_catalog
-    from swarmlab.laboratory.experiment.repacking import empty_view
+    from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog
+    from swarmlab.laboratory.experiment.meters.repacking import empty_view
 
     if not path.is_file():
         raise api.NotFound(f"{path}: no such file")

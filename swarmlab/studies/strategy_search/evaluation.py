@@ -13,13 +13,19 @@ from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.metric_changes import WORSE
 from swarmlab.laboratory.ab.summary import describe_change
-from swarmlab.laboratory.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
-from swarmlab.laboratory.experiment.candidate_process import fork_server, open_catalog
-from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
-from swarmlab.laboratory.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, hidden_prices, parse_measures
-from swarmlab.laboratory.experiment.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
+from swarmlab.laboratory.experiment.execution.candidate_process import fork_server, open_catalog
+from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
+from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
+from swarmlab.laboratory.experiment.meters.measures import (
+    UNDONE_FLOOR,
+    UNDONE_WORK,
+    Measure,
+    hidden_prices,
+    parse_measures,
+)
 from swarmlab.laboratory.experiment.run_host import list_specs
-from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded

@@ -4,7 +4,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 from swarmlab.scheduling.facts.task_states import is_excluded
 

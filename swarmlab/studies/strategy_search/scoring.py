@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.laboratory.ab.intervals import intervals
-from swarmlab.laboratory.experiment.measures import (
+from swarmlab.laboratory.experiment.meters.measures import (
     Measure,
     find_metric,
     has_jobs,

@@ -13,8 +13,8 @@ from swarmlab.cli.output.formats import ProgressLines
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.backends import create_backend
-from swarmlab.laboratory.experiment.results import load, read_rows, write_rows
+from swarmlab.laboratory.experiment.execution.backends import create_backend
+from swarmlab.laboratory.experiment.execution.results import load, read_rows, write_rows
 from swarmlab.laboratory.experiment.runs import Arm, Run, name_arms
 from swarmlab.laboratory.python_run import load_runs, run_workload
 

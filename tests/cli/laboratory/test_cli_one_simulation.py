@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.experiment import scenario_run, trace_run
 from swarmlab.laboratory.experiment import simulate as simulation
-from swarmlab.laboratory.experiment.arm_recorder import SAMPLES
-from swarmlab.laboratory.experiment.measures import ADVISORY
-from swarmlab.laboratory.experiment.results import load
+from swarmlab.laboratory.experiment.execution.results import load
+from swarmlab.laboratory.experiment.meters.arm_recorder import SAMPLES
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Run
 
 REJOIN = str(Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml")
@@ -67,7 +67,7 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.scene_observer.MOST_CHANGES", 2)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 2)
     result = simulation.simulate(Run(workload=TASKS, cluster="2x4cpu/16GiB", strategy="spread", scene=True))
     assert result.scene.refusal.endswith("at most 2 times")
 

@@ -17,7 +17,7 @@ from swarmlab.laboratory.ab.intervals import interim_looks, intervals
 from swarmlab.laboratory.ab.summary import verdict_sentence
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import FailedSeed
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import FailedRun
 from swarmlab.laboratory.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes
 

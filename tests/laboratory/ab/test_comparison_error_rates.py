@@ -12,9 +12,10 @@ from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.experiment import run_metrics, trace_run
-from swarmlab.laboratory.experiment.backends import JobResult, RunJob
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment import trace_run
+from swarmlab.laboratory.experiment.execution.backends import JobResult, RunJob
+from swarmlab.laboratory.experiment.meters import run_metrics
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 
 #: The more metrics are judged, the more chances a false alarm has, and the wider are the intervals.

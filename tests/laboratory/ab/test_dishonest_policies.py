@@ -11,8 +11,8 @@ from laboratory.synthetic_runs import CachingBackend
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab import commands, plans
 from swarmlab.cli.main import main
-from swarmlab.laboratory.experiment import run_metrics
-from swarmlab.laboratory.experiment.measures import metric_info
+from swarmlab.laboratory.experiment.meters import run_metrics
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.experiment.players import trace_player
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 

@@ -12,8 +12,8 @@ from laboratory.input_kinds import write_inputs
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs, require_inputs
-from swarmlab.laboratory.experiment.output_paths import check_outputs
+from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs, require_inputs
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin.hosting.frozen_code import read_code
 

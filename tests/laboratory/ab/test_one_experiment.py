@@ -18,13 +18,13 @@ from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment import default_workloads
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
+from swarmlab.laboratory.experiment.execution.versions import CodeVersion
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, check_shared_settings, load_arms
 from swarmlab.laboratory.experiment.platforms import platform_choice
 from swarmlab.laboratory.experiment.platforms.profiles import DOCKER, SWARMLAB
 from swarmlab.laboratory.experiment.resolve import resolve
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.experiment.versions import CodeVersion
 
 MOVERS = ("--candidate rebalance", "--candidate-rebalance rebalance --set rebalancer.cluster-moves=1")
 ARMS = (

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab.api import PendingCause, TaskState
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_difference, describe_waits
-from swarmlab.laboratory.experiment import reason_recorder
+from swarmlab.laboratory.experiment.meters import reason_recorder
 from swarmlab.laboratory.experiment.runs import Arm, Run, RunReasons, RunResult, WaitCause, name_arms
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task

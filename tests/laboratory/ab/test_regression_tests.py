@@ -13,7 +13,7 @@ from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSIT
 from laboratory.experiment.test_github_action import ACTION, read_inputs
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.versions import check_out
+from swarmlab.laboratory.experiment.execution.versions import check_out
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 
 SMALL = ("--workload=services:count=2,replicas=2,cpu=1", "--cluster=4x4cpu/8GiB")

@@ -7,7 +7,7 @@ import pytest
 from command_line import run_command
 
 from swarmlab.laboratory import load_runs, run_workload
-from swarmlab.laboratory.experiment.results import read_rows
+from swarmlab.laboratory.experiment.execution.results import read_rows
 from swarmlab.plugin import Host, hookimpl
 
 CLUSTER, SERVICES = "3x4cpu/8GiB", "services:count=2,replicas=1,cpu=1"

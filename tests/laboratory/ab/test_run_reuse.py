@@ -20,13 +20,13 @@ from waiting import PATIENCE_SECONDS, wait_until
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment import fixed_inputs, run_keys
-from swarmlab.laboratory.experiment.backends import RunJob, SerialBackend
-from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
-from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
-from swarmlab.laboratory.experiment.measures import ADVISORY
-from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
-from swarmlab.laboratory.experiment.run_store import RunStore
+from swarmlab.laboratory.experiment.execution import fixed_inputs, run_keys
+from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBackend
+from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
+from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
+from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
+from swarmlab.laboratory.experiment.execution.run_store import RunStore
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
 from swarmlab.plugin import hookimpl

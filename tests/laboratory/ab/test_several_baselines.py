@@ -13,7 +13,7 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.reports.junit import junit_report
 from swarmlab.laboratory.reports.overview import to_overview

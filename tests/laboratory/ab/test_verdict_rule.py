@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.summary import verdict_sentence, with_aim_summary
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: {change of a metric: its factor at each seed}

@@ -93,7 +93,7 @@ def test_a_system_without_landlock_refuses_confined_runs_alone(tmp_path: Path) -
 import errno
 from msgspec.structs import replace
 from swarmlab.plugin.hosting.processes.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
-from swarmlab.laboratory.experiment.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 for _, numbers in PROCESSORS.values():
     numbers["landlock_create_ruleset"] = 444

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import SwarmlabError
-from swarmlab.laboratory.experiment import versions
+from swarmlab.laboratory.experiment.execution import versions
 from swarmlab.laboratory.experiment.runs import FailedRun, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 

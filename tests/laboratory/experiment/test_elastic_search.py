@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.players import player
 from swarmlab.laboratory.experiment.players.elastic_pool import ElasticPoolPlayer
 from swarmlab.laboratory.experiment.runs import Run

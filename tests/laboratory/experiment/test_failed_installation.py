@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import StateError
-from swarmlab.laboratory.experiment.versions import _needs_installation, _run_installer
+from swarmlab.laboratory.experiment.execution.versions import _needs_installation, _run_installer
 
 
 def test_the_reason_is_shown_though_many_lines_follow() -> None:

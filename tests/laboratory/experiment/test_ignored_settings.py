@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.ab.caveats import describe_setting
-from swarmlab.laboratory.experiment import versions
+from swarmlab.laboratory.experiment.execution import versions
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import seconds
-from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.laboratory.experiment.meters.measures import measure_of
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 

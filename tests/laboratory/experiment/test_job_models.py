@@ -9,7 +9,7 @@ from docs.manual import ROOT, DocFile, read_page
 
 from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.laboratory.experiment.results import load, save
+from swarmlab.laboratory.experiment.execution.results import load, save
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import hookimpl
 

@@ -10,7 +10,7 @@ from docs.manual import ROOT, DocFile, read_page
 
 from swarmlab.api import SECOND, InvalidSpec, PluginError, Task
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.laboratory.experiment.results import load
+from swarmlab.laboratory.experiment.execution.results import load
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import run_workload
@@ -259,7 +259,7 @@ def test_ends_are_noticed_within_a_second_also_in_a_long_trace(table):
 
 def test_the_limits_of_a_long_queue_are_noted(table, monkeypatch):
     monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.LONG_QUEUE", 2)
-    monkeypatch.setattr("swarmlab.laboratory.experiment.batch_results.LONG_QUEUE", 2)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.batch_results.LONG_QUEUE", 2)
     result = run_workload(table("arrival,lifetime,count,cpus", "0,10,1,1", "0,50,4,1", "1000000,50,5,1"), "1x2cpu/1GiB")
     assert [note.partition(". ")[0].partition(";")[0] for note in result.notes] == [
         "Batches that still waited when the run ended: 1",

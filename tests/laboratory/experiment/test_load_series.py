@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from swarmlab import api
-from swarmlab.laboratory.experiment import load_series, repacking
+from swarmlab.laboratory.experiment.meters import load_series, repacking
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Group, Host, Reservation

@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 
 from swarmlab.cli.main import main
-from swarmlab.laboratory.experiment.backends import RunJob, run_job
-from swarmlab.laboratory.experiment.experiment_snapshot import ExperimentSnapshot
-from swarmlab.laboratory.experiment.run_keys import CacheRule, to_key
+from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
+from swarmlab.laboratory.experiment.execution.run_keys import CacheRule, to_key
+from swarmlab.laboratory.experiment.execution.versions import _lacks_strategies
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.experiment.versions import _lacks_strategies
 
 PACKAGE = """
 from swarmlab.plugin import Strategy
@@ -130,7 +130,7 @@ def test_plugin_trace_of_built_in_code_obeys_the_label(flag: str) -> None:
 
 @pytest.mark.slow
 def test_plugin_trace_of_own_code_needs_no_search_for_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("swarmlab.laboratory.experiment.fixed_inputs.read_inputs", None)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.execution.fixed_inputs.read_inputs", None)
     Path("day.yml").write_text(f"{NODES}services: {SERVICE}")
     Path("mine.py").write_text(PACKAGE.replace("snug", "mine"))
     assert main(["plugin", "trace", "./mine.py", "--scenario", "day.yml"]) == 0

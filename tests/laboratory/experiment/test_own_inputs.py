@@ -8,7 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.cli.main import main
-from swarmlab.laboratory.experiment import usage_meter
+from swarmlab.laboratory.experiment.meters import usage_meter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.formats.json_format import write_json

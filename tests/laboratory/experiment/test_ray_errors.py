@@ -8,7 +8,7 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.laboratory.experiment.backends import RayBackend
+from swarmlab.laboratory.experiment.execution.backends import RayBackend
 
 
 class FakeRayError(Exception):

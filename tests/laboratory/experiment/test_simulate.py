@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from swarmlab.api import SECOND, InvalidSpec, NotFound, Resources, seconds
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
-from swarmlab.laboratory.experiment.decision_log import DecisionLog
-from swarmlab.laboratory.experiment.measures import ADVISORY
-from swarmlab.laboratory.experiment.results import load, save
-from swarmlab.laboratory.experiment.run_metrics import ClusterSample
+from swarmlab.laboratory.experiment.execution.results import load, save
+from swarmlab.laboratory.experiment.meters.decision_log import DecisionLog
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
+from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
@@ -212,7 +212,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
         return ClusterSample(*fields, **named)
 
     with monkeypatch.context() as patched:
-        patched.setattr("swarmlab.laboratory.experiment.run_metrics.ClusterSample", moment)
+        patched.setattr("swarmlab.laboratory.experiment.meters.run_metrics.ClusterSample", moment)
         with pytest.raises(Interrupted) as caught:
             simulate(BUSY)
     assert len(caught.value.outcome.at) == len(caught.value.outcome.heat[0]) == 100

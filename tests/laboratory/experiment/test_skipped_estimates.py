@@ -7,7 +7,7 @@ import pytest
 from command_line import run_command
 
 from swarmlab.laboratory import compare, run_workload
-from swarmlab.laboratory.experiment import run_metrics
+from swarmlab.laboratory.experiment.meters import run_metrics
 
 SMALL = ("poisson:tasks=2", "2x4cpu/16GiB")
 AB = ["ab", "--candidate=binpack", "--seeds=2", "--jobs=1"]

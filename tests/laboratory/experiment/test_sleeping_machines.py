@@ -14,7 +14,7 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import power_state
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_node_bound
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.power import power_controller
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace

@@ -12,9 +12,9 @@ from command_line import run_command
 from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory import run_workload
-from swarmlab.laboratory.experiment import run_metrics, usage_meter
 from swarmlab.laboratory.experiment.default_workloads import BATCH_WORKLOAD, MIXED_WORKLOAD, MOVE_WORKLOAD
-from swarmlab.laboratory.experiment.measures import find_metric
+from swarmlab.laboratory.experiment.meters import run_metrics, usage_meter
+from swarmlab.laboratory.experiment.meters.measures import find_metric
 
 HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
 TWO = "2x2cpu/4GiB"

@@ -15,8 +15,8 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
+from swarmlab.laboratory.experiment.meters.scene_observer import MOST_NODES
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
-from swarmlab.laboratory.experiment.scene_observer import MOST_NODES
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports import run_scenes
 from swarmlab.laboratory.reports.html_report import html_report
@@ -182,7 +182,7 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
     assert [panel.says[-1].say for panel in scene.panels] == ["It stays empty.", "2 tasks travel back."]
-    monkeypatch.setattr("swarmlab.laboratory.experiment.scene_observer.MOST_CHANGES", 5)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 5)
     assert trial_scene(report, outcomes) == "the web UI plays runs in which tasks change nodes at most 5 times"
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import PluginError, Unsupported
+from swarmlab.laboratory.experiment.execution.versions import check_out
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.experiment.versions import check_out
 from swarmlab.plugin import Host, reload_plugins
 from swarmlab.plugin.hosting.file_import import import_file, read_sources
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess

@@ -446,7 +446,7 @@ def test_strategies_of_users_keep_names_that_swarmlab_ships_later(entry, tmp_pat
     (tmp_path / "mine-1.dist-info" / "METADATA").write_text("Metadata-Version: 2.1\nName: mine\nVersion: 1\n")
     (tmp_path / "mine-1.dist-info" / "entry_points.txt").write_text(f"[swarmlab]\n{entry} = mine\n")
     program = (
-        "from swarmlab.laboratory.experiment.candidate_process import CandidateLimits, open_catalog\n"
+        "from swarmlab.laboratory.experiment.execution.candidate_process import CandidateLimits, open_catalog\n"
         "from swarmlab.plugin import Host\n"
         "with open_catalog(['first-fit'], CandidateLimits()) as catalog:\n"
         "    for each in (None, catalog):\n"

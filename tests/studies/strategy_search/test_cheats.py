@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from swarmlab.api import MILLISECOND, SECOND, Duration
-from swarmlab.laboratory.experiment.backends import RunJob, run_job
-from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import CandidateLimits, FailedRun, Run, RunResult
 
 CANDIDATE = """

@@ -6,8 +6,8 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.laboratory.experiment.backends import SerialBackend
-from swarmlab.laboratory.experiment.measures import parse_measures
+from swarmlab.laboratory.experiment.execution.backends import SerialBackend
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.traces.formats.json_format import write_json
 from swarmlab.laboratory.traces.sources import open_trace

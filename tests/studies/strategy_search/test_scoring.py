@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmlab.laboratory.experiment.measures import measure_of
+from swarmlab.laboratory.experiment.meters.measures import measure_of
 from swarmlab.studies.strategy_search.scoring import default_measures, score_candidate
 
 

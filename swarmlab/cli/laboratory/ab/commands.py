@@ -29,10 +29,10 @@ from swarmlab.laboratory.ab.sweep import SweepReport, runs_csv
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.backends import create_backend
-from swarmlab.laboratory.experiment.candidate_process import release_libraries, share_libraries
-from swarmlab.laboratory.experiment.output_paths import check_outputs
-from swarmlab.laboratory.experiment.run_reuse import ReuseSettings, ReusingBackend
+from swarmlab.laboratory.experiment.execution.backends import create_backend
+from swarmlab.laboratory.experiment.execution.candidate_process import release_libraries, share_libraries
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
+from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_speed
 from swarmlab.laboratory.reports.report_text import explain_failures, list_failures
 from swarmlab.plugin.hosting.frozen_code import use_frozen_sources

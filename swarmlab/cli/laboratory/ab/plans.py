@@ -12,7 +12,7 @@ from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.planning import Experiment, plan_experiment
 from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
-from swarmlab.laboratory.experiment.measures import ESTIMATES
+from swarmlab.laboratory.experiment.meters.measures import ESTIMATES
 from swarmlab.laboratory.experiment.runs import Arm
 
 

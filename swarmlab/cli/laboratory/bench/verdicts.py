@@ -25,7 +25,7 @@ def verdicts(options: argparse.Namespace) -> None:
         calibrate_mover,
         run_pairs,
     )
-    from swarmlab.laboratory.experiment.backends import create_backend
+    from swarmlab.laboratory.experiment.execution.backends import create_backend
     from swarmlab.laboratory.experiment.runs import Run
     from swarmlab.plugin import Host
 

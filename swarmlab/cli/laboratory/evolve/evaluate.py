@@ -9,8 +9,8 @@ from swarmlab.cli.output.formats import print_line, progress_bar, show, show_dat
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.framework.process.resources import count_processors
-from swarmlab.laboratory.experiment.measures import parse_measures
-from swarmlab.laboratory.experiment.run_reuse import ReuseSettings
+from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings
+from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
 from swarmlab.laboratory.reports.report_text import format_number
 from swarmlab.studies.strategy_search.evaluation import ALL, Evaluation, EvaluationTask

@@ -216,8 +216,8 @@ def _read_workload(options: argparse.Namespace) -> str:
 
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
-    from swarmlab.laboratory.experiment.candidate_process import are_built_in, open_catalog
-    from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
+    from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in, open_catalog
+    from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
     from swarmlab.laboratory.experiment.runs import Run
     from swarmlab.plugin.hosting.loading import queue_specs
 

@@ -10,8 +10,8 @@ from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.laboratory.experiment.measures import metric_info
-from swarmlab.laboratory.experiment.results import make_results_directory
+from swarmlab.laboratory.experiment.execution.results import make_results_directory
+from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.formats.detection import locate_trace

@@ -37,7 +37,7 @@ def run(options: argparse.Namespace) -> int:
             setattr(options, flag, fill_seed(text, options.seed or 0))
     _check_flags(options)
     _prepare_debugging(options)
-    from swarmlab.laboratory.experiment.results import DECISIONS, RUN_COLUMNS, save
+    from swarmlab.laboratory.experiment.execution.results import DECISIONS, RUN_COLUMNS, save
     from swarmlab.laboratory.experiment.run_host import check_move_settings
     from swarmlab.laboratory.traces.notes import ABOUT_MOVES
 
@@ -130,9 +130,9 @@ def _check_flags(options: argparse.Namespace) -> None:
 
 
 def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | None) -> None:
-    from swarmlab.laboratory.experiment.fixed_inputs import InputSources, read_inputs
-    from swarmlab.laboratory.experiment.output_paths import check_outputs
-    from swarmlab.laboratory.experiment.results import RUN_FILES
+    from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
+    from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
+    from swarmlab.laboratory.experiment.execution.results import RUN_FILES
     from swarmlab.laboratory.experiment.run_host import list_specs
     from swarmlab.plugin.hosting.frozen_code import read_code
 
@@ -204,7 +204,7 @@ def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport
 
 def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) -> Path | None:
     """Create the folder of --output for these tables before a long run, and return it; None without the flag."""
-    from swarmlab.laboratory.experiment.results import make_results_directory, require_own_tables
+    from swarmlab.laboratory.experiment.execution.results import make_results_directory, require_own_tables
 
     if not text:
         return None
@@ -327,7 +327,7 @@ def _show(
     explanations: Mapping[str, api.Explanation],
     output: str,
 ) -> None:
-    from swarmlab.laboratory.experiment.recorded_waits import recorded_metrics
+    from swarmlab.laboratory.experiment.meters.recorded_waits import recorded_metrics
 
     metrics, recorded = dict(sorted(outcome.metrics.items())), recorded_metrics(outcome)
     # Without the time series, which are for plots; --output writes them.

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from swarmlab import api
     from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
     from swarmlab.framework.metrics.arm_sample import ArmSample
-    from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder
+    from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
     from swarmlab.laboratory.experiment.runs import RunResult
     from swarmlab.laboratory.reports.run_series import RunSeries
 
@@ -84,7 +84,7 @@ class ArmExport:
     def follow(self, cluster: "CommittingCluster", end: "api.Duration") -> None:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
-        from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder
+        from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
         from swarmlab.sim.scraping import MAX_INTERVAL, SCRAPES, scrape, scrape_interval
 
         every = self._options.export_every
@@ -133,7 +133,7 @@ class MetricsExport:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
         from swarmlab.framework.metrics.arm_sample import arm_labels
-        from swarmlab.laboratory.experiment.measures import ADVISORY, OVERLOAD
+        from swarmlab.laboratory.experiment.meters.measures import ADVISORY, OVERLOAD
         from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_name, with_series
 
         options, name = self._options, self._labels.get("run", self._run)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 def show(options: argparse.Namespace) -> int:
     """Print the results in the folders, and draw plots; or repeat the runs, and show them as a page."""
-    from swarmlab.laboratory.experiment.results import load
+    from swarmlab.laboratory.experiment.execution.results import load
 
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}

@@ -12,8 +12,8 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.meters.repacking import empty_view, find_unplaceable
 from swarmlab.laboratory.experiment.players.trace_objects import job_labels, service_spec
-from swarmlab.laboratory.experiment.repacking import empty_view, find_unplaceable
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import (
     STACK_SERVICES,

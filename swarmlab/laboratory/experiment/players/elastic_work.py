@@ -8,10 +8,10 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
+from swarmlab.laboratory.experiment.meters.repacking import empty_view
+from swarmlab.laboratory.experiment.meters.size_history import SizeHistory
 from swarmlab.laboratory.experiment.players.trace_objects import job_labels, task_spec, to_placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
-from swarmlab.laboratory.experiment.repacking import empty_view
-from swarmlab.laboratory.experiment.size_history import SizeHistory
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.trace import LONGEST, with_columns

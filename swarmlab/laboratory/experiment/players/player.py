@@ -12,8 +12,11 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
 from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
-from swarmlab.laboratory.experiment.batch_results import WorkMeter
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.batch_results import WorkMeter
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter
+from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample, RunMetrics
+from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
 from swarmlab.laboratory.experiment.move_settings import can_move
 from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB, PlatformProfile
 from swarmlab.laboratory.experiment.players.elastic_player import ElasticTracePlayer
@@ -23,16 +26,11 @@ from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, Pool
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
-from swarmlab.laboratory.experiment.plugin_results import PluginMeter
 from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
 from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
-from swarmlab.laboratory.experiment.run_metrics import RunMetrics
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.laboratory.experiment.usage_meter import UsageMeter
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.notes import (
-    Note,
-)
+from swarmlab.laboratory.traces.notes import Note
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
@@ -94,18 +92,19 @@ def create_player(
     host: Host,
     on_record: Recorder,
     spans: list[int],
-    measure: Callable[[ObservedCluster], RunMetrics],
+    on_sample: Callable[[ClusterSample], None],
     watch: RunObserver | None,
 ) -> tuple[ObservedCluster, WorkloadPlayer, RunMetrics]:
-    """Return a new cluster, its player, and the metrics that `measure` creates for it.
+    """Return a new cluster, its player, and its meters.
 
     `spans` gets the real nanoseconds of each decision. `watch` needs commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
+    counts = np.bincount(trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
     has_meter = needs_meter(trace, host)
     if not watch and not has_meter and not trace.usage and not prepared.started and is_pool_run(run, trace, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
-        metrics = measure(pool)
+        metrics = RunMetrics(run, pool, prepared.specs, counts, prepared.end, on_sample)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
         metrics.complete(WorkMeter(trace, pool, pool_player.progress), PluginMeter(pool))
@@ -125,7 +124,7 @@ def create_player(
     if run.placer == "platform":  # It marks a cluster that ignores swarmlab's labels when it replaces a task.
         cluster.commit(api.Changes.atomic(api.Create(PROMISE_EXTENSION)))
     cluster.move_time = run.move_time
-    metrics = measure(cluster)
+    metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
     _apply_profile(prepared.profile, cluster, metrics)
     if has_meter and host.hooks.powers:  # Most runs can save this import.
@@ -165,7 +164,7 @@ def record_scene(run: Run, cluster: CommittingCluster, end: api.Duration, *, of_
     """Return the recorder of the scene, if the run wants one."""
     if not run.scene:
         return None
-    from swarmlab.laboratory.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+    from swarmlab.laboratory.experiment.meters.scene_observer import SceneObserver  # Most runs can save this import.
 
     scene = SceneObserver(run, of_scenario=of_scenario)
     scene.follow(cluster, end)

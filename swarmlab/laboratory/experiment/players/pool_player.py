@@ -18,11 +18,11 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder
 from swarmlab.framework.component.virtual_time import EPOCH, EventQueue
 from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.laboratory.experiment.meters.run_metrics import PoolLoad, RunMetrics
 from swarmlab.laboratory.experiment.players import trace_player
 from swarmlab.laboratory.experiment.players.job_gate import needs_gate
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
-from swarmlab.laboratory.experiment.run_metrics import PoolLoad, RunMetrics
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.plugin import Host

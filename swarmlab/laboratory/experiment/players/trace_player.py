@@ -15,13 +15,13 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.control_plane.virtual.virtual_cluster import FIRST_REPORT, LOST_AFTER, VirtualCluster
 from swarmlab.framework.component.virtual_time import ScheduledEvent
 from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.meters.task_meter import FAILED
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
 from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.runs import EndlessPreemption
-from swarmlab.laboratory.experiment.task_meter import FAILED
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host

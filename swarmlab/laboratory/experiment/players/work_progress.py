@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.job_metrics import NOT_STARTED, TaskTimes
+from swarmlab.laboratory.experiment.meters.job_metrics import NOT_STARTED, TaskTimes
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, check_time_limit
 

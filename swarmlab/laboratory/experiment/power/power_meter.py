@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster, power_state
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.measures import Period
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.measures import Period
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
 from swarmlab.laboratory.experiment.power.machine_labels import PRICE
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.experiment.usage_meter import UsageMeter
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import WHOLE, NodePeriod
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of

@@ -11,7 +11,7 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
-from swarmlab.laboratory.experiment.measures import ADVISORY
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.players import player
 from swarmlab.laboratory.experiment.players.pool_player import POOL_STRATEGIES
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run

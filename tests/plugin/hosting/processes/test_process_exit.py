@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.laboratory.experiment.candidate_process import open_catalog, release_libraries
+from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog, release_libraries
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 from swarmlab.plugin.hosting.processes.process_connection import ProcessConnection
 

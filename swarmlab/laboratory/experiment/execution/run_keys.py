@@ -10,9 +10,9 @@ from importlib import import_module
 from pathlib import Path
 
 import swarmlab
-from swarmlab.laboratory.experiment.backends import RunJob
-from swarmlab.laboratory.experiment.candidate_process import are_shipped
-from swarmlab.laboratory.experiment.results import list_versions
+from swarmlab.laboratory.experiment.execution.backends import RunJob
+from swarmlab.laboratory.experiment.execution.candidate_process import are_shipped
+from swarmlab.laboratory.experiment.execution.results import list_versions
 from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.plugin.hosting.loading import SHIPPED
 

@@ -4,7 +4,7 @@ from statistics import fmean
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import Note, NoteCode
 from swarmlab.plugin import NOT_SEARCHED

@@ -14,8 +14,8 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.metrics.quality import percentile
+from swarmlab.laboratory.experiment.meters.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.laboratory.experiment.runs import UserResult
-from swarmlab.laboratory.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, amounts, factorize
 from swarmlab.plugin import JobPeriod, JobResult

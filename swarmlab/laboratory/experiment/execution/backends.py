@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
 from swarmlab.framework.process.resources import can_fork, count_processors
-from swarmlab.laboratory.experiment.candidate_process import share_libraries
-from swarmlab.laboratory.experiment.fixed_inputs import FixedInputs, require_inputs
+from swarmlab.laboratory.experiment.execution.candidate_process import share_libraries
+from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, require_inputs
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
@@ -175,7 +175,7 @@ def run_job(
     try:
         with job.freeze():
             if job.python:
-                from swarmlab.laboratory.experiment.versions import simulate_in
+                from swarmlab.laboratory.experiment.execution.versions import simulate_in
 
                 return simulate_in(job.python, job.run)
             from swarmlab.laboratory.experiment.simulate import simulate

@@ -6,9 +6,9 @@ from typing import NamedTuple, TypeVar
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
-from swarmlab.laboratory.experiment.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.run_keys import CacheRule, is_installation_unchanged, to_key
-from swarmlab.laboratory.experiment.run_store import RunStore, open_cache
+from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob
+from swarmlab.laboratory.experiment.execution.run_keys import CacheRule, is_installation_unchanged, to_key
+from swarmlab.laboratory.experiment.execution.run_store import RunStore, open_cache
 from swarmlab.laboratory.experiment.runs import FailedRun
 
 R = TypeVar("R")

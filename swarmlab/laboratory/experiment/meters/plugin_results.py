@@ -6,23 +6,15 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.virtual.simulation import (
-    ObservedCluster,
-)
-from swarmlab.laboratory.experiment.measures import Period, is_reserved
-from swarmlab.laboratory.experiment.meter import Meter
-from swarmlab.laboratory.experiment.run_notes import (
-    list_plugin_notes,
-)
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.laboratory.experiment.meters.measures import Period, is_reserved
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunResult
 from swarmlab.plugin import Host, NodePeriod
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.file_import import read_sources
-from swarmlab.plugin.hosting.loading import (
-    is_file,
-    split_spec,
-    to_plugin_name,
-)
+from swarmlab.plugin.hosting.loading import is_file, split_spec, to_plugin_name
 from swarmlab.plugin.hosting.validation import read_aim
 
 #: The shipped plugin, whose metrics count as built-in.

@@ -17,8 +17,8 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.laboratory.experiment.measures import EXCESS
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.measures import EXCESS
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer, task_number
 from swarmlab.laboratory.experiment.runs import NodeOverload, RunResult
 from swarmlab.laboratory.traces import Trace

@@ -4,9 +4,9 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.experiment.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.plugin import Floats
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.sim import Scenario, SimCluster

@@ -12,9 +12,9 @@ from swarmlab import api
 from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
-from swarmlab.laboratory.experiment.task_meter import TaskMeter
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.scene import Saying, SlotChange
 

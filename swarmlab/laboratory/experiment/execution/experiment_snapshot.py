@@ -4,8 +4,8 @@ from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
-from swarmlab.laboratory.experiment.backends import RunJob
-from swarmlab.laboratory.experiment.fixed_inputs import FixedInputs, InputSources, read_inputs
+from swarmlab.laboratory.experiment.execution.backends import RunJob
+from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, InputSources, read_inputs
 from swarmlab.plugin.hosting.frozen_code import read_code, use_frozen_sources
 
 

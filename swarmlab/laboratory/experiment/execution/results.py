@@ -31,9 +31,7 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
-from swarmlab.laboratory.traces.notes import (
-    Note,
-)
+from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.laboratory.traces.text_files import expand_glob, is_glob
 from swarmlab.plugin import JobPeriod, JobResult

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.measures import Period
+from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.scheduling.scheduler.view import SchedulerView
 

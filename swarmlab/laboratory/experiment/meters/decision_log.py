@@ -24,8 +24,6 @@ class DecisionLog:
         if self._raw is not None and path is not None and path.suffix == ".gz":
             # No name and time in the header, so that equal logs give equal files.
             self._file = gzip.GzipFile("", "wb", 6, self._raw, 0)  # type: ignore[assignment]
-        #: {event: number of lines}
-        self.counts: dict[str, int] = {}
         #: The lines since `mark_end`; None before its first call.
         self._later: list[tuple[api.Duration, str, str, Mapping[str, Any]]] | None = None
 
@@ -43,7 +41,6 @@ class DecisionLog:
             self._write(*line)
 
     def _write(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
-        self.counts[event] = self.counts.get(event, 0) + 1
         self.obstacles.on_record(at, event, fields)
         self.proofs.on_record(event, fields)
         line = encode_log_line(at, component, event, fields) + b"\n"

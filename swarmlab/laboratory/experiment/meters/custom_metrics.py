@@ -14,15 +14,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.measures import Period, is_reserved, metric_info
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.measures import Period, is_reserved, metric_info
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.experiment.task_meter import TaskMeter
-from swarmlab.laboratory.traces.notes import (
-    Note,
-    NoteCode,
-    to_notes,
-)
+from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.frozen_code import read_code
 from swarmlab.plugin.hosting.hook_calls import HookCalls

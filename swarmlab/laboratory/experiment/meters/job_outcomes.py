@@ -12,9 +12,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
+from swarmlab.laboratory.experiment.meters.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
+from swarmlab.laboratory.experiment.meters.size_history import with_work_left
 from swarmlab.laboratory.experiment.runs import JobClassResult
-from swarmlab.laboratory.experiment.size_history import with_work_left
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, factorize
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.experiment.backends import Backend, RunJob, reached_limit
+from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob, reached_limit
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 
 R = TypeVar("R")

@@ -13,25 +13,22 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.laboratory.experiment.custom_metrics import CustomMetrics
-from swarmlab.laboratory.experiment.load_series import LoadSeries, ReadLoad, TypicalTasks
-from swarmlab.laboratory.experiment.measures import DENSITY, ESTIMATES, Period, metric_info
-from swarmlab.laboratory.experiment.meter import Meter
-from swarmlab.laboratory.experiment.reason_recorder import ReasonRecorder
-from swarmlab.laboratory.experiment.regret_meter import RegretMeter
-from swarmlab.laboratory.experiment.repacking import PackingEstimate
+from swarmlab.laboratory.experiment.meters.custom_metrics import CustomMetrics
+from swarmlab.laboratory.experiment.meters.load_series import LoadSeries, ReadLoad, TypicalTasks
+from swarmlab.laboratory.experiment.meters.measures import DENSITY, ESTIMATES, Period, metric_info
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.reason_recorder import ReasonRecorder
+from swarmlab.laboratory.experiment.meters.regret_meter import RegretMeter
+from swarmlab.laboratory.experiment.meters.repacking import PackingEstimate
+from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
+from swarmlab.laboratory.experiment.meters.violation_meter import ViolationMeter
 from swarmlab.laboratory.experiment.runs import Run, RunNode, RunResult
-from swarmlab.laboratory.experiment.task_meter import TaskMeter
-from swarmlab.laboratory.experiment.violation_meter import ViolationMeter
-from swarmlab.laboratory.traces.notes import (
-    NoteCode,
-    to_notes,
-)
+from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin.hosting.queues.job_placer import Units
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.arm_recorder import ReadShares
+    from swarmlab.laboratory.experiment.meters.arm_recorder import ReadShares
 
 #: Seconds from which the time of the estimates is worth a hint.
 SLOW_ESTIMATES = 2.0
@@ -133,7 +130,9 @@ class RunMetrics:
         """Add the meters that depend on the kind of workload. `read_shares` is as for `ArmRecorder`."""
         self._meters[-1:-1] = filter(None, meters)
         if self._run.samples:
-            from swarmlab.laboratory.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.
+            from swarmlab.laboratory.experiment.meters.arm_recorder import (
+                ArmRecorder,  # Most runs can save this import.
+            )
 
             self._meters.insert(-1, ArmRecorder(self._cluster, self._planned_end, read_shares=read_shares))
 

@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.metrics.quality import percentile
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
 from swarmlab.scheduling.moves import is_move

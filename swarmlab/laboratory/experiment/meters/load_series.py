@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
-from swarmlab.laboratory.experiment.measures import DENSITY
+from swarmlab.laboratory.experiment.meters.measures import DENSITY
 from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.filters import fits_one

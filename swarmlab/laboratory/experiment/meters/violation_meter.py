@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.laboratory.experiment.measures import VIOLATIONS
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.measures import VIOLATIONS
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Placement, Reservation

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult, WaitCause
 from swarmlab.plugin import JobPeriod
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL

@@ -9,7 +9,7 @@ from swarmlab.control_plane.manager.meter import NodeLoads
 from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTimer
 from swarmlab.framework.metrics.arm_sample import ArmSample
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 

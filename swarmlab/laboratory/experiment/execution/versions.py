@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.edges.directories import find_cache
 from swarmlab.framework.process.function_process import FunctionProcess
-from swarmlab.laboratory.experiment.candidate_process import are_built_in
+from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
 from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.laboratory.experiment.run_notes import with_coded_notes
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult

@@ -8,10 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
-from swarmlab.control_plane.virtual.simulation import (
-    ObservedCluster,
-)
-from swarmlab.laboratory.experiment.job_metrics import (
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.laboratory.experiment.meters.job_metrics import (
     NOT_STARTED,
     TaskTimes,
     count_waiting,
@@ -20,22 +18,15 @@ from swarmlab.laboratory.experiment.job_metrics import (
     user_metrics,
     user_results,
 )
-from swarmlab.laboratory.experiment.job_outcomes import class_results, unfinished_metrics
-from swarmlab.laboratory.experiment.measures import MAKESPAN, Period
-from swarmlab.laboratory.experiment.meter import Meter
+from swarmlab.laboratory.experiment.meters.job_outcomes import class_results, unfinished_metrics
+from swarmlab.laboratory.experiment.meters.measures import MAKESPAN, Period
+from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
-from swarmlab.laboratory.experiment.run_notes import (
-    list_queue_notes,
-)
+from swarmlab.laboratory.experiment.run_notes import list_queue_notes
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.notes import (
-    NoteCode,
-    to_notes,
-)
-from swarmlab.laboratory.traces.trace import (
-    amounts,
-)
+from swarmlab.laboratory.traces.notes import NoteCode, to_notes
+from swarmlab.laboratory.traces.trace import amounts
 
 
 class WorkMeter(Meter):
