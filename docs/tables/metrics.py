@@ -18,5 +18,5 @@ def directions() -> str:
         if not info.better and not info.text:
             raise ValueError(f"{PAGE.name} defines {name!r}, wanted: a metric of simulations")
         floor = f"{info.floor or 0:g}" if info.better else ""
-        rows.append((f"`{name}`", metric_info(name).text, info.better, floor))
-    return table(("metric", "name in reports", "better", "smallest relevant difference"), rows)
+        rows.append((f"`{name}`", info.text, info.period, info.better, floor))
+    return table(("metric", "name in reports", "period", "better", "smallest relevant difference"), rows)

@@ -9,11 +9,12 @@ from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.experiment import scenario_run, trace_run
+from swarmlab.laboratory.experiment import scenario_run
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.execution.results import load
 from swarmlab.laboratory.experiment.meters.arm_recorder import SAMPLES
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY
+from swarmlab.laboratory.experiment.players import player
 from swarmlab.laboratory.experiment.runs import Run
 
 REJOIN = str(Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml")
@@ -36,13 +37,13 @@ def in_an_empty_folder(tmp_path, monkeypatch):
     ],
 )
 def test_ab_simulates_each_arm_and_seed_once(words, cluster, picture, monkeypatch):
-    runs, create = [], trace_run.RunMetrics
+    runs, create = [], player.RunMetrics
 
     def count(run, observed, *more, **named):
         runs.append((run.strategy, run.seed, type(observed).__name__))
         return create(run, observed, *more, **named)
 
-    for module in scenario_run, trace_run:
+    for module in scenario_run, player:
         monkeypatch.setattr(module, "RunMetrics", count)
     flags = "--candidate binpack --seeds 2 --jobs 1 --report-only --grafana --html page"
     assert run_command(["ab", *words, *flags.split()]).code == 0

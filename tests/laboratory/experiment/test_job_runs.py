@@ -245,9 +245,9 @@ def test_metrics_of_batches_do_not_depend_on_the_end_of_the_run():
     workload = "poisson:rate=1/s,tasks=30,lifetime=1m"
     short, long = (run_workload(workload, "1x4cpu/64GiB", horizon=horizon) for horizon in ("0", "9m"))
     names = ("completion_seconds_mean", "slowdown_mean", "makespan_seconds", "use_cpu")
-    assert short.metrics["unplaced"] > 0.5
+    assert short.metrics["unplaced"] == 0
     cheap = simulate(Run(workload=workload, cluster="1x4cpu/64GiB", strategy="spread", metrics=("placed",)))
-    assert (cheap.log_sha256, "slowdown_mean" in cheap.metrics) == (short.log_sha256, False)
+    assert (cheap.log_sha256, cheap.metrics["placed"]) == (short.log_sha256, 30)
     assert [short.metrics[name] for name in names] == [long.metrics[name] for name in names]
 
 
@@ -255,16 +255,6 @@ def test_ends_are_noticed_within_a_second_also_in_a_long_trace(table):
     file = table("arrival,lifetime,cpus", "0,100,1", "0,900,1", "1,5000,1", "1000000000,1,1")
     result = run_workload(file, "1x2cpu/1GiB")
     assert result.metrics["pending_seconds_p99"] < 102
-
-
-def test_the_limits_of_a_long_queue_are_noted(table, monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.LONG_QUEUE", 2)
-    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.batch_results.LONG_QUEUE", 2)
-    result = run_workload(table("arrival,lifetime,count,cpus", "0,10,1,1", "0,50,4,1", "1000000,50,5,1"), "1x2cpu/1GiB")
-    assert [note.partition(". ")[0].partition(";")[0] for note in result.notes] == [
-        "Batches that still waited when the run ended: 1",
-        "Ends were noticed up to 40s late while over 2 tasks waited",
-    ]
 
 
 # From Python

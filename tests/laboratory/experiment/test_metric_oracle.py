@@ -1,17 +1,19 @@
 """The metrics of seeded runs equal those of an independent calculation."""
 
 import random
-from functools import cache
+import re
+from pathlib import Path
 
 import numpy as np
 import pytest
+from laboratory.experiment.metric_oracle import SECOND, History, Oracle
 
 from swarmlab import api
+from swarmlab.laboratory.experiment.meters import measures
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.trace import MachineEvent, TaskKind, TraceJob, TraceMachine, build_trace
 from swarmlab.laboratory.traces.usage_curves import build_curves
-from tests.laboratory.experiment.metric_oracle import SECOND, History, Oracle
 
 #: {metric: why the oracle lacks it}
 WITHOUT_ORACLE = {
@@ -83,7 +85,6 @@ def draw_run(seed):
     return run, trace
 
 
-@cache
 def play(seed):
     """Return the result of a run, its oracle, and the right metrics."""
     (run, trace), history = draw_run(seed), History()
@@ -104,3 +105,22 @@ def test_a_run_has_the_metrics_of_the_oracle(seed):
     assert result.at == pytest.approx((np.arange(len(result.at)) + 0.5) * interval, abs=1.5 * interval)
     measured = {name: value for name, value in result.metrics.items() if name not in WITHOUT_ORACLE}
     assert measured == pytest.approx(right, rel=1e-6, abs=1e-9)
+
+
+@pytest.mark.slow
+def test_each_metric_of_the_catalog_has_an_oracle_or_a_reason():
+    calculated = {name for seed in range(20) for name in play(seed)[2]}
+    assert calculated.isdisjoint(WITHOUT_ORACLE)
+    known = calculated | WITHOUT_ORACLE.keys()
+    assert not measures._METRICS.keys() - known - {measures.metric_info(name).kind for name in known}
+    page = (Path(__file__).parents[3] / "docs/reference/metrics.md").read_text()
+    assert set(re.findall(r"(?m)^\| `(\w+)`", page)) <= known
+    assert all(f"`{entry}" in page for entry in measures._METRICS if not entry.endswith(("_p99", "_max", "_memory")))
+
+
+@pytest.mark.slow
+def test_the_seeds_reach_what_they_should():
+    results = [play(seed)[0] for seed in range(40)]
+    assert max(results[-1].series["waiting"]) > 1000
+    for name in ("moves", "restarts", "preemptions", "unplaced", "rejected", "overloaded_time", "boots"):
+        assert any(result.metrics.get(name) for result in results), name

@@ -50,13 +50,23 @@ def test_the_final_view_keeps_its_usage_samples(table):
     assert metered.metrics["used"] == plain.metrics["used"] < 2
 
 
-def test_totals_that_omit_a_long_queue_are_not_compared(table):
-    workload = table(HEAD, "0,1h,1002,8,1GiB,")
-    settings = {"candidate": "binpack", "seeds": 1, "skip_estimates": True}
-    assert "omit unfinished work" in str(run_workload(workload, NODE, skip_estimates=True).notes)
-    with pytest.raises(api.InvalidSpec, match="set --horizon"):
-        compare(workload, NODE, **settings)
-    assert compare(workload, NODE, horizon="6m", **settings).runs[0]["node_hours"] == pytest.approx(0.1)
+@pytest.mark.parametrize(("lifetime", "horizon", "share"), [("9h", "0", "88.9"), ("90m", "0", ""), ("9h", "5h", "")])
+def test_a_note_names_the_horizon_if_most_of_a_total_comes_late(table, lifetime, horizon, share):
+    workload = table(HEAD, f"0,{lifetime},1,4,1GiB,", "1h,1s,1,4,1GiB,")
+    notes = run_workload(workload, NODE, horizon=horizon, skip_estimates=True).notes
+    wanted = f"{share} % of their node hours accrued after the last arrival or start. To leave that out, set --horizon"
+    assert [wanted in note for note in notes] == ([True] if share else [])
+
+
+@pytest.mark.slow
+def test_a_late_total_of_any_seed_is_reported_and_its_decisions_count(tmp_path):
+    for seed, lifetime in enumerate(["2s", "9h", "8h"], 1):
+        (tmp_path / f"day{seed}.csv").write_text(f"{HEAD}\n0,{lifetime},1,4,1GiB,\n")
+    words = ["ab", f"--workload={tmp_path}/day{{seed}}.csv", "--cluster=2x8cpu/8GiB@boot_time=1s", "--seeds=3"]
+    report = run_command([*words, "--candidate-plugin=sleep", "--metric=node_hours", "--jobs=1", "-o", "wide"]).out
+    assert "at seed 2: Totals such as energy" in report
+    assert "at seed 3" not in report
+    assert "the same decisions" not in report
 
 
 class Tasks:

@@ -200,7 +200,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
     with pytest.raises(Interrupted) as caught:
         simulate(BUSY, progress=progress)
     outcome = caught.value.outcome
-    assert outcome.done == pytest.approx(0.495)
+    assert outcome.done == pytest.approx(0.5)
     assert 100 < len(outcome.at) < 200
 
     # Ctrl-C may also interrupt a sample.
@@ -253,10 +253,9 @@ def test_invalid_options_are_reported(
     assert message in capsys.readouterr().err
 
 
-def test_log_counts_its_events() -> None:
+def test_log_hashes_its_lines() -> None:
     log = DecisionLog()
     log(seconds(1), "scheduler", "placed", {"tasks": 1})
-    assert log.counts == {"placed": 1}
     line = b'{"at":1000000000,"component":"scheduler","event":"placed","tasks":1}\n'
     assert log.sha256 == hashlib.sha256(line).hexdigest()
 

@@ -215,15 +215,9 @@ def test_the_hook_beside_a_strategy_must_be_loaded():
         simulate(a_run(JOBS, strategy=f"{CONSOLIDATE}:Consolidate"))
 
 
-def test_a_note_names_the_horizon_that_lets_the_last_boot_finish(table):
-    workload = table("arrival,lifetime,cpus", "0,10,1", "600,10,1")
-    cut = simulate(a_run(workload, idle=0))
-    assert cut.metrics["unplaced"] == 0.5
-    assert "Set --horizon to 14m or more" in cut.notes[0]
-    for run in a_run(workload, idle=0, horizon=14 * api.MINUTE), a_run(workload), a_run(JOBS, idle=0):
-        result = simulate(run)
-        assert result.metrics["unplaced"] == 0
-        assert not any("--horizon" in note for note in result.notes)
+def test_the_last_task_waits_for_its_boot(table):
+    metrics = simulate(a_run(table("arrival,lifetime,cpus", "0,10,1", "600,10,1"), idle=0)).metrics
+    assert (metrics["unplaced"], round(metrics["pending_seconds_p99"])) == (0, 120)
 
 
 def test_services_that_start_just_before_the_end_do_not_win():

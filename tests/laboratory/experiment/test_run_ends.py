@@ -1,0 +1,134 @@
+"""A run follows its waiting tasks, and nothing in its result is later than its period."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+from command_line import run_command
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.laboratory import run_workload
+from swarmlab.laboratory.experiment.execution import results
+from swarmlab.laboratory.experiment.meters import reason_recorder
+from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Interrupted, Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.plugin import hookimpl
+
+HEAD = "arrival,lifetime,count,cpus,service"
+NODE = "1x4cpu/8GiB"
+
+
+def a_run(workload, **more):
+    return Run(**{"workload": workload, "cluster": NODE, "strategy": "spread", "metrics": WITHOUT_ESTIMATES, **more})
+
+
+@pytest.fixture
+def stuck(table):
+    """The fourth task starts after 100 s, and the last one never does. The third one ends after ten hours."""
+    return table(HEAD, "0,,1,1,", "0,100,1,2,", "0,10h,1,1,", "1,50,1,2,", "2,1,1,4,")
+
+
+def test_a_result_records_and_stores_its_periods(stuck, tmp_path):
+    results.save(simulate(a_run(stuck, cluster=f"{NODE}@idle_watts=1")), tmp_path)
+    result = results.load(tmp_path)
+    seconds = {period: end / api.SECOND for period, end in result.ends.items()}
+    assert seconds == pytest.approx({"averages": 107.1, "starts": 36_031.05, "totals": 36_001.05})
+    assert (result.metrics["unplaced"], result.lower_bounds) == (0.2, ("makespan_seconds",))
+
+
+@pytest.mark.parametrize("block", [2, 2000])
+def test_the_records_end_with_the_averages(stuck, monkeypatch, block):
+    monkeypatch.setattr(reason_recorder, "_BLOCK", block)
+    run = a_run(stuck, samples=True, scene=True, reasons=True)
+    followed = simulate(run)
+    cut = simulate(replace(run, horizon=followed.ends["averages"]))
+    assert followed.log_sha256 == cut.log_sha256
+    assert (followed.reasons.waits, followed.reasons.placements) == (cut.reasons.waits, cut.reasons.placements)
+    assert (followed.samples, followed.scene.json) == (cut.samples, cut.scene.json)
+    assert 100 < followed.scene.series["placed"][-1][0] < 107.2
+    assert len(followed.scene.series["placed"]) < 400
+
+
+def test_the_placement_is_that_after_the_last_start(table):
+    workload = table(HEAD, "0,100,1,4,first", "1,100,2,2,second", "2,,1,9,huge")
+    words = ["sim", "run", workload, "--cluster", NODE, "--placement", "--explain=first", "--explain=second"]
+    result = json.loads(run_command([*words, "--skip-estimates", "-o", "json"]).out)
+    assert result["tasks"] == {"huge": {"(pending)": 1}, "second": {"node-1": 2}}
+    assert [one["verdict"] for one in result["explanations"].values()] == ["placed", "placed"]
+
+
+@pytest.mark.slow
+def test_an_export_thins_out_its_scrapes_in_a_backlog(table, tmp_path):
+    words = ["sim", "run", table(HEAD, "0,12h,2,4,"), "--cluster", NODE, "--skip-estimates"]
+    run_command([*words, "--export", "openmetrics", f"{tmp_path}/run.om"])
+    assert 1400 < (tmp_path / "run.om").read_text().count("\nswarmlab_raft_leader") < 1500
+
+
+def test_a_backlog_shows_progress_and_can_be_interrupted(table):
+    run, shares = a_run(table(HEAD, "0,60,16,1,")), []
+    simulate(run, progress=shares.append)
+    assert shares == sorted(shares)
+    assert {0.25, 0.5, 0.75, 1.0} <= set(shares)
+
+    def interrupt(share):
+        if share == 0.5:
+            raise KeyboardInterrupt
+
+    with pytest.raises(Interrupted) as caught:
+        simulate(run, progress=interrupt)
+    result = caught.value.outcome
+    assert (result.done, result.metrics["unplaced"], result.lower_bounds) == (0.5, 0.5, ("makespan_seconds",))
+    assert len(result.ends) == 3
+
+
+@pytest.mark.parametrize(
+    ("horizon", "shown"), [("0", " 122.1"), ("200s", " 122.1"), ("90s", ">= 122"), ("9s", ">= 69")]
+)
+def test_the_makespan_of_unfinished_work_is_marked(table, horizon, shown):
+    workload = table(HEAD, "0,60,8,1,", "0,60,1,9,")
+    report = run_command(["sim", "run", workload, "--cluster", NODE, "--horizon", horizon, "--skip-estimates"]).out
+    [row] = [line for line in report.splitlines() if line.startswith("makespan")]
+    assert shown in row
+    assert (">=" in row) == (">=" in shown)
+
+
+@pytest.mark.parametrize(("cpus", "horizon", "is_bound"), [(1, 0, False), (1, 9, True), (9, 0, False)])
+def test_an_earlier_result_shows_a_lower_bound_by_its_unfinished_work(table, cpus, horizon, is_bound):
+    result = simulate(a_run(table(HEAD, "0,60,8,1,", f"0,60,1,{cpus},"), horizon=api.seconds(horizon)))
+    result = replace(result, lower_bounds=None)
+    assert (result.is_lower_bound("makespan_seconds"), result.is_lower_bound("placed")) == (is_bound, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("nodes", "horizon", "rule", "verdict", "bounds"),
+    [
+        ((1, 2), "0", "--metric=makespan", "better", []),
+        ((1, 2), "150s", "--metric=makespan", "inconclusive", ["baseline"]),
+        ((1, 2), "30s", "--metric=makespan", "inconclusive", ["baseline", "candidate"]),
+        ((1, 2), "30s", "--gate=makespan<=+1%", "inconclusive", ["baseline", "candidate"]),
+        ((1, 2), "30s", "--metric=waiting", "better", ["baseline", "candidate"]),
+        ((2, 1), "150s", "--metric=makespan", "worse", ["candidate"]),
+        ((2, 1), "30s", "--metric=makespan", "worse", ["baseline", "candidate"]),
+    ],
+)
+def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, verdict, bounds):
+    clusters = f"--cluster={nodes[0]}x4cpu/8GiB", f"--candidate-cluster={nodes[1]}x4cpu/8GiB"
+    words = ["ab", "--workload", table(HEAD, "0,60,16,1,"), *clusters, rule, f"--horizon={horizon}", "--seeds=2"]
+    [comparison] = json.loads(run_command([*words, "--jobs=1", "--skip-estimates", "-o", "json"]).out)["comparisons"]
+    [makespan] = [effect for effect in comparison["effects"] if effect["metric"] == "makespan_seconds"]
+    assert (comparison["verdict"], makespan.get("lower_bounds", [])) == (verdict, bounds)
+    assert (makespan["verdict"] == "inconclusive") == ("baseline" in bounds)
+
+
+@pytest.mark.parametrize("hook", ["swarmlab_measure", "swarmlab_metrics"])
+def test_a_plugin_keeps_the_name_of_a_later_metric(table, hook):
+    def measure(name):
+        plugin = SimpleNamespace(**{hook: hookimpl(lambda view: {name: 7.0})})
+        return run_workload(table(HEAD, "0,9,1,1,"), f"{NODE}@idle_watts=1", plugins=plugin, skip_estimates=True)
+
+    assert measure("node_hours").metrics["node_hours"] == 7
+    for name in ("unplaced", "imbalance_cpu", "slowdown_mean"):
+        with pytest.raises(api.PluginError, match=f"gave {name}, which exists"):
+            measure(name)
