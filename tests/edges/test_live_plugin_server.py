@@ -54,3 +54,8 @@ def test_the_level_drops_lines(tmp_path):
 def test_a_plugin_can_choose_a_file(tmp_path):
     assert read_log(tmp_path, "json", {}, "filename='own.log'") == []
     assert (tmp_path / "own.log").read_text().endswith("end\n")
+
+
+def test_the_first_chosen_file_stays(tmp_path):
+    read_log(tmp_path, "json", {}, "filename='first.log'); logging.basicConfig(filename='second.log'")
+    assert [path.name for path in tmp_path.glob("*.log")] == ["first.log"]

@@ -66,14 +66,15 @@ def _fork_on_requests(control: socket.socket) -> None:
             break
         request: Any = msgspec.json.decode(data, type=ForkRequest | WaitRequest)
         if isinstance(request, ForkRequest):
-            answer: int | None = os.fork()
-            if not answer:
+            child = os.fork()
+            if not child:
                 control.close()
                 os.close(descriptors[0])
                 (_preload if request.preloads else _serve)(request, descriptors[1:])
             for descriptor in descriptors[1:]:
                 os.close(descriptor)
-            processes[answer or 0] = _find_exit_seconds(request)
+            processes[child] = _find_exit_seconds(request)
+            answer: int | None = child
         else:
             answer = _read_exit_code(request.process)
             if request.kill:

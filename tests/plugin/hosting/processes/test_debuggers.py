@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from swarmlab.plugin.hosting.processes.debuggers import warn_of_breakpoints
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, PluginProcess
 
 pytestmark = pytest.mark.slow
@@ -66,3 +67,10 @@ def test_pydevd_stays_out_of_a_plugin_process(debugger, warnings, tmp_path, monk
         process.load_plugin(str(file))
     assert steps == ["off", "start", "on"]
     assert caplog.text.count(f"swarmlab sim run --plugin {file}") == warnings
+
+
+def test_the_workers_of_a_pool_do_not_repeat_the_warning(monkeypatch, caplog):
+    monkeypatch.setitem(sys.modules, "pydevd", SimpleNamespace(get_global_debugger=object))
+    monkeypatch.setattr("multiprocessing.parent_process", object)
+    warn_of_breakpoints("--plugin", "./in_worker.py")
+    assert not caplog.text

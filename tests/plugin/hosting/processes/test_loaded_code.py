@@ -10,6 +10,7 @@ from swarmlab.api import PluginError
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import releasing_code
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 pytestmark = pytest.mark.slow
@@ -81,3 +82,9 @@ def test_only_the_unused_version_is_released(name, tmp_path, monkeypatch):
     last = [f"{file}{3 if file == name else 1}" for file in ("mine", "other", "rules")]
     assert sorted(events.read_text().split()) == [f"{event}-{file}" for event in ("exit", "free") for file in last]
     assert [gzip.decompress((tmp_path / file).read_bytes()) for file in last] == [b"row"] * 3
+
+
+def test_a_reload_without_files_starts_no_process():
+    process = PluginProcess(time.monotonic_ns, lambda _: pytest.fail("it was started"))
+    with releasing_code(Host.load(watch=process)):
+        assert process.read_memory() == 0

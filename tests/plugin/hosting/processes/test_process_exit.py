@@ -14,6 +14,7 @@ import pytest
 
 from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog, release_libraries
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
+from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER
 from swarmlab.plugin.hosting.processes.process_connection import ProcessConnection
 
 pytestmark = pytest.mark.slow
@@ -178,3 +179,20 @@ def test_confined_code_gets_no_time_to_exit(tmp_path, waits):
     (file := tmp_path / "mine.py").write_text(PLUGIN.format("atexit.register(time.sleep, 600)", "pass"))
     load(file, CandidateLimits(confined=True))
     assert waits == [0]
+
+
+def test_ctrl_c_leaves_no_process_that_ignores_signals(tmp_path):
+    start = "import signal\nfor one in signal.SIGINT, signal.SIGALRM: signal.signal(one, signal.SIG_IGN)"
+    (tmp_path / "mine.py").write_text(PLUGIN.format(start, f"Path(f'{{os.getpid()}}.pid').touch(); {HANG}"))
+    assert run(tmp_path, "ab", "--candidate-plugin=./mine.py", "--no-cache", "--jobs=2", interrupts=True) == 130
+    assert {Path("/proc", file.stem).exists() for file in tmp_path.glob("*.pid")} == {False}
+
+
+def test_a_process_that_has_ended_gets_no_signal(monkeypatch):
+    """Another process may have its number by now."""
+    connection = ProcessConnection(PLUGIN_SERVER.start, lambda: 60)
+    connection.wait_until_ready({})
+    connection.write(b"no message")
+    assert connection._process.wait(60) == 1
+    monkeypatch.setattr(os, "kill", lambda *_: pytest.fail("it got a signal"))
+    assert not connection.close(5)
