@@ -32,26 +32,44 @@ def scrape_interval(end: api.Duration) -> api.Duration:
     return api.Duration(min(max(MIN_INTERVAL, end // SCRAPES), MAX_INTERVAL))
 
 
-def scrape(
-    cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL, longest: float = 0
-) -> SampleTimer:
-    """Scrape all machines into `history` at intervals of `every`. Return the timer, to finish it after the run.
+class ClusterScraper:
+    """Scrapes all machines into `history` at intervals of `every`, until the last `mark_end`.
 
     If the run outlasts `SCRAPES` intervals, they grow with it, up to `longest`.
     """
 
-    def scrape_once(at: api.Instant) -> None:
-        for instance, snapshot in snapshots():
+    def __init__(
+        self, cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Duration, longest: float
+    ) -> None:
+        self._cluster, self._history, self._longest = cluster, history, max(every, longest)
+        self._read = _scrape_targets(cluster)
+        #: The scrapes since `mark_end`, each with the version of the store; None before its first call.
+        self._later: list[tuple[api.Instant, int, list[tuple[str, MetricsSnapshot]]]] | None = None
+        self._timer = SampleTimer(cluster, every, self._scrape)
+        self._scrape(cluster.events.now)
+
+    def mark_end(self) -> None:
+        """Let the history end now, unless this is called again."""
+        self._timer.catch_up()
+        for at, _, snapshots in self._later or ():
+            self._write(at, snapshots)
+        self._later = []
+
+    def _scrape(self, at: api.Instant) -> None:
+        if self._later is None:
+            self._write(at, self._read())
+        else:  # A task may wait for a year in which nothing changes.
+            version = self._cluster.view.version
+            is_unchanged = self._later and self._later[-1][1] == version
+            self._later.append((at, version, self._later[-1][2] if is_unchanged else list(self._read())))
+        if at - self._cluster.events.start > (SCRAPES + 1) * self._timer.every:
+            self._timer.every = api.Duration(int(min(4 * self._timer.every, self._longest)))
+
+    def _write(self, at: api.Instant, snapshots: Iterable[tuple[str, MetricsSnapshot]]) -> None:
+        for instance, snapshot in snapshots:
             # The meter names its arm as that of a live cluster. `ArmRecorder` has the arms of simulated runs.
             own = {name: values for name, values in snapshot.items() if not name.startswith(ARM_PREFIX)}
-            history.add_snapshot(at / api.SECOND, own, instance=instance)
-        if at - cluster.events.start > (SCRAPES + 1) * timer.every:
-            timer.every = api.Duration(int(max(every, min(4 * timer.every, longest))))
-
-    snapshots = _scrape_targets(cluster)
-    timer = SampleTimer(cluster, every, scrape_once)
-    scrape_once(cluster.events.now)
-    return timer
+            self._history.add_snapshot(at / api.SECOND, own, instance=instance)
 
 
 def _scrape_targets(cluster: CommittingCluster) -> Callable[[], Iterable[tuple[str, MetricsSnapshot]]]:

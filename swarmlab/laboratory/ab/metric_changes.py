@@ -63,7 +63,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     @property
     def info(self) -> MetricInfo:
         """The meaning of the metric."""
-        return metric_info(self.metric, self.better if self.is_own else None)
+        info = metric_info(self.metric, self.better if self.is_own else None)
+        return info._replace(text=f"{info.text} (lower bound)") if self.lower_bounds else info
 
     @property
     def gain(self) -> float:

@@ -58,6 +58,7 @@ class Episode:
         [self._metric] = run.metrics
         #: What the samples so far add to the metric, if it is the mean of all samples. At the end, the metric itself.
         self.value = 0.0
+        self._samples = 0
         #: Metrics of the run, once it has ended.
         self.metrics: dict[str, float] = {}
 
@@ -71,7 +72,9 @@ class Episode:
             self.value = self.metrics[find_metric(self._metric, self.metrics)]
 
     def _add_sample(self, sample: ClusterSample) -> None:
-        self.value += sample.values.get(self._metric, 0.0) / SAMPLE_COUNT
+        self._samples += 1
+        if self._samples <= SAMPLE_COUNT:  # The weight of later ones depends on when the last task starts.
+            self.value += sample.values.get(self._metric, 0.0) / SAMPLE_COUNT
 
 
 class PlacementEnvironment(gymnasium.Env[Any, np.int64]):

@@ -42,6 +42,7 @@ def check_times(run: Run, end: api.Duration) -> None:
     if run.horizon < 0 or not 0 <= run.warmup < max(end, 1):
         raise api.InvalidSpec(
             f"the warm-up is {run.warmup / 1e9:g} s, wanted: 0 or more, and less than the run of {end / 1e9:g} s"
+            + ("" if run.horizon else " that the workload needs without waits")
         )
 
 

@@ -99,7 +99,7 @@ def describe_means(report: TrialReport) -> str:
 def label_metric(reports: Sequence[TrialReport], metric: str) -> MetricLabel:
     """Return the label of a metric that one of the reports has."""
     effects = (effect for report in reports for one in report.all_comparisons for effect in one.effects)
-    effect = next(effect for effect in effects if effect.metric == metric)
+    effect = max((one for one in effects if one.metric == metric), key=lambda one: one.lower_bounds)
     if metric in _CALL_LABELS and any("calls" in arm.plugins for arm in reports[0].plan.arms):
         return MetricLabel(*_CALL_LABELS[metric], effect.better)
     info, name = effect.info, effect.info.text

@@ -67,6 +67,7 @@ class _PaperRow(NamedTuple):
     means: Mapping[str, ArmMean]
     #: {one of `DECISION_TIMES`: its mean}
     times: Mapping[str, float]
+    lower_bounds: Sequence[str] = ()
 
     @property
     def seeds(self) -> str:
@@ -148,36 +149,22 @@ def _list_rows(
                 name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in DECISION_TIMES
             }
             means = {metric: column[arm] for metric, column in columns.items() if arm in column}
-            yield _PaperRow(
-                workload, arm, verdicts.get(arm, ""), means, {name: fmean(ms) for name, ms in times.items() if ms}
-            )
+            mean_times = {name: fmean(ms) for name, ms in times.items() if ms}
+            bounds = [metric for metric in means if any(run.is_lower_bound(metric) for run in own.values())]
+            yield _PaperRow(workload, arm, verdicts.get(arm, ""), means, mean_times, bounds)
 
 
 def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str]) -> str:
     text, first = io.StringIO(), sweep.reports[0]
     names = [metric + suffix for metric in metrics for suffix in ("", "_margin")]
-    write_csv_rows(
-        text,
-        [("workload", "arm", "role", "verdict", *names, *DECISION_TIMES, "seeds", "version", "command", "reused_runs")],
-    )
+    last = "seeds", "version", "command", "reused_runs", "lower_bounds"
+    write_csv_rows(text, [("workload", "arm", "role", "verdict", *names, *DECISION_TIMES, *last)])
     reused = {workload: report.reused for workload, report in zip(sweep.workloads, sweep.reports, strict=True)}
     for row in rows:
         head = row.workload, row.arm, "candidate" if row.verdict else "baseline", row.verdict
         numbers = [number for metric in metrics for number in row.means.get(metric, (None, None))[:2]]
-        write_csv_rows(
-            text,
-            [
-                (
-                    *head,
-                    *numbers,
-                    *map(row.times.get, DECISION_TIMES),
-                    row.seeds,
-                    first.version,
-                    first.command,
-                    reused[row.workload],
-                )
-            ],
-        )
+        tail = row.seeds, first.version, first.command, reused[row.workload], " ".join(row.lower_bounds)
+        write_csv_rows(text, [(*head, *numbers, *map(row.times.get, DECISION_TIMES), *tail)])
     return text.getvalue()
 
 
@@ -235,7 +222,9 @@ def _format_cell(row: _PaperRow, block: Sequence[_PaperRow], metric: str, label:
     decimals = max(0, 2 - math.floor(math.log10(max(min(sizes), max(sizes) / 10))))
     mean, margin, _ = row.means[metric]
     text, lowest, highest = (f"{value:.{decimals}f}" for value in (label.factor * mean, min(means), max(means)))
-    if lowest != highest and text == {"lower": lowest, "higher": highest}.get(label.better):
+    if metric in row.lower_bounds:
+        text = rf"\geq {text}"
+    elif lowest != highest and text == {"lower": lowest, "higher": highest}.get(label.better):
         text = rf"\mathbf{{{text}}}"
     return f"${text}$" if margin is None else rf"${text} \pm {label.factor * margin:.{decimals}f}$"
 

@@ -19,6 +19,7 @@ from swarmlab.laboratory.experiment.execution.experiment_snapshot import Experim
 from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.meters.measures import (
+    MAKESPAN,
     UNDONE_FLOOR,
     UNDONE_WORK,
     Measure,
@@ -258,6 +259,9 @@ def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore,
         score = replace(score, combined=EQUAL * (1.0 - effect.difference), interval=None)
         return score, [f"It leaves more work unfinished, so its gains do not count: {describe_change(effect)}."]
     judged = [part.metric for part in score.parts]
+    if MAKESPAN in judged and any(run.is_lower_bound(MAKESPAN) for pair in pairs for run in pair):
+        why = "Work is unfinished, so the makespan is only a lower bound, and gains do not count."
+        return replace(score, combined=EQUAL, interval=None), [why]
     for measure in parse_measures(name for name in hidden_prices(judged, metrics) if name not in judged):
         price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined
         if price < _LOWEST_PRICE:

@@ -158,8 +158,12 @@ class Oracle:
         self.end = self._find_end_of_averages()
         last = max((task.end for task in self.tasks if task.end != NEVER), default=0)
         self.end_of_totals = self.end if run.horizon else max(self.end, last)
-        #: When work that has no end counts as started.
-        self.given_up = history.cluster.elapsed
+        #: When work that has no end counts as started. A queue or a plugin that switches nodes has its own timers.
+        self.given_up = self.end
+        if run.queue or "sleep" in run.plugins:
+            self.given_up = history.cluster.elapsed
+        elif self._list_unstarted() and not run.horizon:
+            self.given_up = max(self.end, max(last, trace.span) + 30 * SECOND)
 
     # --- what happened
 
@@ -233,13 +237,30 @@ class Oracle:
         is_lost = any(self._find_stop(one) <= at < one.gone for one in work)
         return is_lost or any(one.created <= at < min(one.started, one.gone) for one in self.attempts)
 
+    def _list_unstarted(self):
+        """Return the attempts that wait at last, and fit on some node."""
+        possible = {task.kind for task in self.tasks if not task.is_rejected}
+        return [one for one in self.attempts if one.kind in possible and one.waits(self.history.cluster.elapsed)]
+
     def list_abandoned(self):
-        """Return the tasks that wait at last, although they could start once all finite tasks have ended."""
-        if self.run.horizon or all(task.end == NEVER or task.end <= self.given_up for task in self.tasks):
+        """Return what the run has left behind, although it would start again or fit beside the endless tasks."""
+        if self.run.horizon:
             return []
         lost = [task for task in self.tasks if task.is_work and task.attempts[-1].gone == NEVER]
         lost = [task for task in lost if self._find_stop(task.attempts[-1]) < task.end]
-        return lost + [task for task in self.tasks if task.start == NEVER and not task.is_rejected]
+        of_jobs = {task.kind for task in self.tasks if task.job}
+        waiting = [one for one in self._list_unstarted() if one.kind not in of_jobs]
+        if any(self.history.cluster.elapsed < task.end < NEVER for task in self.tasks):
+            return lost + waiting
+        rooms = [room for name, room in self._find_free(2**62).items() if self._find_state(name, NEVER) != "down"]
+        return lost + [one for one in waiting if any(_count_fitting(self.sizes[one.kind], room) for room in rooms)]
+
+    def _find_free(self, at):
+        free = dict(self.nodes)
+        for one in self.attempts:
+            if one.placed <= at < one.gone:
+                free[one.node] = [left - size for left, size in zip(free[one.node], self.sizes[one.kind], strict=True)]
+        return free
 
     # --- metrics
 
@@ -266,14 +287,11 @@ class Oracle:
         return [(size, count / covered) for size, count in typical]
 
     def _measure_load(self, at):
-        present = [one for one in self.attempts if one.placed <= at < one.gone]
         ready = {name: size for name, size in self.nodes.items() if self._find_state(name, at) == "on"}
         # A replica that is being moved counts on its new node.
         slots = {(one.kind, one.slot or one.id): one for one in self.attempts if one.created <= at < one.unwanted}
         counts = Counter(one.node for one in slots.values() if one.placed <= at < one.gone)
-        free = {name: list(size) for name, size in self.nodes.items()}
-        for one in present:
-            free[one.node] = [left - size for left, size in zip(free[one.node], self.sizes[one.kind], strict=True)]
+        free = self._find_free(at)
         used, typical = [name for name in ready if counts[name]], self._list_typical()
         found = {
             "tasks": counts.total(),
@@ -313,7 +331,10 @@ class Oracle:
     def _measure_latency(self):
         warmup, end = self.run.warmup, self.end
         attempts = [one for one in self.attempts if one.created >= warmup]
-        unplaced = [end - one.created for one in attempts if one.waits(end) and not one.is_move]
+        # A replacement stops waiting with the lifetime of its replica.
+        dropped = [one.gone for one in self.attempts if one.waits(end) and one.gone != NEVER and not one.is_move]
+        last_chance = max(end, max([self.given_up if self._list_unstarted() else 0, *dropped]) - 30 * SECOND)
+        unplaced = [last_chance - one.created for one in attempts if one.waits(end) and not one.is_move]
         waits = [one.placed - one.created for one in attempts if one.placed <= end] + unplaced
         found = {f"pending_seconds_p{share}": percentile(waits, share) / SECOND for share in (50, 90, 99)}
         found["unplaced"] = ratio(len(unplaced), len(waits))

@@ -65,6 +65,41 @@ def test_an_export_thins_out_its_scrapes_in_a_backlog(table, tmp_path):
     assert 1400 < (tmp_path / "run.om").read_text().count("\nswarmlab_raft_leader") < 1500
 
 
+@pytest.mark.slow
+def test_an_export_ends_with_the_averages(stuck, tmp_path):
+    run_command(["sim", "run", stuck, "--cluster", NODE, "--export", "openmetrics", f"{tmp_path}/run.om"])
+    assert (tmp_path / "run.om").read_text().count("\nswarmlab_raft_leader") == 8
+
+
+def test_sim_place_shows_what_does_not_fit_at_once(table):
+    assert "(pending)" in run_command(["sim", "place", table(HEAD, "0,60,6,2,"), "--cluster", NODE]).out
+
+
+def test_a_custom_metric_may_fail_only_after_the_averages(stuck):
+    def measure(fatal_cpus):
+        def swarmlab_measure(view):
+            return {"mine": 1 / (int(view.nodes.cpu_free.sum()) - fatal_cpus * 10**9)}
+
+        return run_workload(stuck, NODE, plugins=hookimpl(swarmlab_measure), skip_estimates=True)
+
+    def fail_later(view):
+        return {"mine": 1 / (view.now % api.HOUR < 50 * api.SECOND)}
+
+    assert measure(3).metrics["mine"] < 0
+    with pytest.raises(api.PluginError, match="ZeroDivisionError"):
+        run_workload(stuck, NODE, plugins=SimpleNamespace(swarmlab_measure=hookimpl(fail_later)))
+
+
+@pytest.mark.slow
+def test_a_paper_and_an_evaluation_mark_a_lower_bound(table, tmp_path):
+    stuck = table(HEAD, "0,,1,1,", "0,10h,1,1,", "2,1,1,4,", *(f"{minute}m,1,1,1," for minute in range(1, 9)))
+    words = ["--workload", stuck, "--cluster", NODE, "--metric=makespan", "--seeds=2", "--jobs=1"]
+    run_command(["ab", *words, "--candidate=binpack", f"--paper={tmp_path}/paper"])
+    assert (tmp_path / "paper/table.tex").read_text().count(r"\geq 36032") == 2
+    assert (tmp_path / "paper/table.csv").read_text().count(",makespan_seconds\n") == 2
+    assert "only a lower bound" in run_command(["evaluate", "binpack", *words]).out
+
+
 def test_a_backlog_shows_progress_and_can_be_interrupted(table):
     run, shares = a_run(table(HEAD, "0,60,16,1,")), []
     simulate(run, progress=shares.append)

@@ -82,7 +82,7 @@ def run(options: argparse.Namespace) -> int:
     for advice in advise_on_speed(results[:1]):
         print_line(f"Note: {advice}", error=True)
     if results[0].done < 1:
-        print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)
+        print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the run", file=sys.stderr)
         return Exit.INTERRUPTED
     return Exit.OK
 

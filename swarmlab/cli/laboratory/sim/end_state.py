@@ -75,7 +75,12 @@ class EndState:
         cluster, view = self._cluster, self._cluster.view
         assert isinstance(cluster, SimCluster | VirtualCluster), "an observed run has a scheduler"
         decisions: dict[int | str, tuple[str, api.Explanation]] = {}
+        waits = set()
         for name, task in _find_tasks(view, word).items():
+            if not task.node_id:
+                if task.status.err in waits:  # A backlog has many with one explanation.
+                    continue
+                waits.add(task.status.err)
             if isinstance(cluster, SimCluster):
                 explanation = cluster.manager.explain(task.id)
             else:

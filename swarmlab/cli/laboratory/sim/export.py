@@ -14,11 +14,12 @@ from swarmlab.formats.notation.numbers import span
 
 if TYPE_CHECKING:
     from swarmlab import api
-    from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
+    from swarmlab.control_plane.virtual.simulation import CommittingCluster
     from swarmlab.framework.metrics.arm_sample import ArmSample
     from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
     from swarmlab.laboratory.experiment.runs import RunResult
     from swarmlab.laboratory.reports.run_series import RunSeries
+    from swarmlab.sim.scraping import ClusterScraper
 
 OPENMETRICS = "openmetrics"
 
@@ -71,7 +72,7 @@ class ArmExport:
     """Collects the metrics of one simulated cluster."""
 
     # Available after `follow`.
-    _timer: "SampleTimer"
+    _scraper: "ClusterScraper"
     _recorder: "ArmRecorder"
 
     def __init__(self, name: str, options: argparse.Namespace) -> None:
@@ -85,7 +86,7 @@ class ArmExport:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
         from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
-        from swarmlab.sim.scraping import MAX_INTERVAL, SCRAPES, scrape, scrape_interval
+        from swarmlab.sim.scraping import MAX_INTERVAL, SCRAPES, ClusterScraper, scrape_interval
 
         every = self._options.export_every
         # A stored run of months would have a hundred thousand scrapes.
@@ -93,16 +94,16 @@ class ArmExport:
             scrape_interval(end) if self._options.export else max(scrape_interval(end), api.Duration(end // SCRAPES))
         )
         longest = MAX_INTERVAL if self._options.export else float("inf")
-        self._timer = scrape(cluster, self.scraped, every or usual, every or longest)
+        self._scraper = ClusterScraper(cluster, self.scraped, every or usual, every or longest)
         self._recorder = ArmRecorder(cluster, end, every)
 
     def mark_end(self) -> None:
         """Take the present placement as the final one."""
+        self._scraper.mark_end()
         self._recorder.mark_end()
 
     def finish(self) -> "dict[float, ArmSample]":
-        """Take the last samples after the run, and return those of the arm."""
-        self._timer.finish()
+        """Return the samples of the arm after the run."""
         return self._recorder.ended
 
 

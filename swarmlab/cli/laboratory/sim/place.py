@@ -3,6 +3,7 @@
 import argparse
 from collections import Counter
 from collections.abc import Collection, Mapping
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -112,6 +113,7 @@ def _simulate(
     run = replace(arm.run(inputs.to_setting(), options.seed or 0), metrics=("placed",))
     check_move_settings(run)
     end_state = EndState()
+    read_once = cache(end_state.read)  # What fits only after other tasks have ended is pending here.
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
-        result = simulate(run, trace=live, progress=progress, watch=end_state.follow, on_end=end_state.read)
+        result = simulate(run, trace=live, progress=progress, watch=end_state.follow, on_end=read_once)
     return end_state.tasks, tuple(result.notes)

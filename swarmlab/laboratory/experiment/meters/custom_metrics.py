@@ -47,11 +47,14 @@ class _HookSamples:
         self._unavailable: api.PluginError | None = None
         #: {service that it did not find: the first error}
         self._missing: dict[str, api.PluginError] = {}
+        #: Those two at `mark_end`, and a failure since then. It counts only if the averages go on.
+        self._ended: tuple[api.PluginError | None, dict[str, api.PluginError]] | None = None
+        self._later_error: api.PluginError | None = None
 
     def sample(self, view: SchedulerView, at: float) -> None:
         """Call the hook. One that fails on a cluster without tasks, as a share of them does, has no value then."""
         self.values[at], self._unavailable = {}, None
-        if self.error:
+        if self.error or self._later_error:
             return
         view.rng.seed(0)  # A plugin and its copy draw the same numbers.
         view.missing_services.clear()
@@ -68,8 +71,16 @@ class _HookSamples:
                 return
             elif isinstance(error.__cause__, api.NotFound) and view.missing_services:
                 self._missing.setdefault(view.missing_services[-1], error)
+            elif self._ended:
+                self._later_error = error
             else:
                 self._fail(error)
+
+    def mark_end(self) -> None:
+        """Let the errors of all samples so far count."""
+        if self._later_error and not self.error:
+            self._fail(self._later_error)
+        self._ended = self._unavailable, self._missing.copy()
 
     def may_share_state(self, other: "_HookSamples") -> bool:
         """Return whether one of the two hooks may change a variable that the other reads."""
@@ -79,9 +90,11 @@ class _HookSamples:
 
     def finish(self, services: set[str]) -> None:
         """Raise PluginError if the metric is still unavailable, or has needed a service that is none of these."""
-        if self._unavailable is not None:
-            raise self._unavailable
-        for service, error in self._missing.items():
+        assert self._ended, "each run marks its end"
+        unavailable, missing = self._ended
+        if unavailable is not None:
+            raise unavailable
+        for service, error in missing.items():
             if service not in services:
                 self._fail(error)
 
@@ -136,6 +149,10 @@ class CustomMetrics(Meter):
                     other.lasting = None
         self._inputs = self._read_inputs(view)
         return {}  # A metric may lack in some samples.
+
+    def mark_end(self) -> None:
+        for hook in self._hooks:
+            hook.mark_end()
 
     def _read_inputs(self, view: SchedulerView) -> object:
         return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]

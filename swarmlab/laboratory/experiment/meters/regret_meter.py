@@ -19,7 +19,7 @@ class RegretMeter(Meter):
     def __init__(self, cluster: ObservedCluster, end: api.Duration, *, every_plan: bool) -> None:
         self._evaluator, self._every_plan = cluster.host.evaluator, every_plan
         #: Number of evaluated plans when the next evaluation was requested.
-        self._evaluated = 0
+        self._evaluated = self._marks = 0
         for number in range(EVALUATIONS):
             cluster.events.schedule_after(api.Duration(end * number // EVALUATIONS), self._evaluate_next_plan)
 
@@ -33,9 +33,16 @@ class RegretMeter(Meter):
     def sample(self, _: object) -> dict[str, float]:
         return {"regret": fmean(self._list_regrets() or [0.0])}
 
+    def mark_end(self) -> None:
+        """Go on with ever fewer of the plans for a backlog, whose length is unknown."""
+        self._marks += 1
+        self._regrets = self._list_regrets()
+        if self._marks.bit_count() == 1:
+            self._evaluate_next_plan()
+
     def finish(self, result: RunResult) -> RunResult:
-        if regrets := self._list_regrets():
-            return result.with_metrics({"regret": fmean(regrets)})
+        if self._regrets:
+            return result.with_metrics({"regret": fmean(self._regrets)})
         text = f"regret: none of {len(self._evaluator.proofs)} plans was small enough to be evaluated"
         return result.without_metric("regret").with_notes(after=[Note(NoteCode.METRIC, text)])
 

@@ -113,7 +113,7 @@ class TaskSeries:
             self._timer.every = api.Duration(4 * self._timer.every)
         self._end_warmup_by(at)
         if self._is_warm:
-            for metric, value in self._counter.read(self._view.tasks(), at).items():
+            for metric, value in self._counter.read(self._view.tasks(), at, at).items():
                 self._series.setdefault(metric, {})[(at - self._events.start) / api.SECOND] = float(value)
 
 

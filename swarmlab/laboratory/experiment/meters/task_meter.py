@@ -7,13 +7,17 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.control_plane.virtual.virtual_cluster import LOST_AFTER
 from swarmlab.framework.metrics.quality import percentile
 from swarmlab.framework.store import Committed
+from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
 from swarmlab.scheduling.moves import is_move
 
+#: Time after which the cluster has handled each change of the player, also the loss of a machine.
+SETTLED = api.Duration(2 * LOST_AFTER)
 #: States of tasks that ended unexpectedly.
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED, api.TaskState.ORPHANED)
 # Read for every task of every commit: a name of the module is faster than one of the class.
@@ -23,6 +27,8 @@ _UPDATED = api.ChangeKind.UPDATED
 
 class TaskMeter(Meter):
     """Counters that are updated with each commit of a run."""
+
+    period = Period.STARTS
 
     def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
         self._cluster, self._since = cluster, api.after(cluster.events.start, warmup)
@@ -89,17 +95,19 @@ class TaskMeter(Meter):
 
     def finish(self, result: RunResult) -> RunResult:
         view, end, restarts, moves = self._ended
-        metrics = self.read(view.tasks(), end) | {"restarts": restarts, "moves": moves - self._warmup_moves}
+        last_chance = self._cluster.events.start + result.ends[self.period] - SETTLED
+        metrics = self.read(view.tasks(), end, max(end, last_chance))
+        metrics |= {"restarts": restarts, "moves": moves - self._warmup_moves}
         metrics["disruption"] = (metrics["moves"] + restarts) / max(metrics["placed"], 1.0)
         return result.with_metrics(metrics)
 
-    def read(self, tasks: Iterable[api.Task], now: api.Instant) -> dict[str, float]:
-        """Return the metrics after the warm-up. Tasks that are still pending count with their wait until `now`."""
+    def read(self, tasks: Iterable[api.Task], now: api.Instant, waited_until: int) -> dict[str, float]:
+        """Return the metrics from the warm-up until `now`. The tasks that are pending then have `waited_until`."""
         created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
         is_placed = created + wait_times <= now
         created, wait_times = created[is_placed], wait_times[is_placed]
         waiting = [task.meta.created_at or now for task in tasks if is_pending(task) and not is_move(task)]
-        still = now - np.array([at for at in waiting if at >= self._since], np.int64)
+        still = waited_until - np.array([at for at in waiting if at >= self._since], np.int64)
         waits = np.concatenate([wait_times[created >= self._since], still]) / 1e9
         return {
             "pending_seconds_p50": percentile(waits, 0.5),

@@ -19,6 +19,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import Recorder
 from swarmlab.framework.component.virtual_time import EPOCH, EventQueue
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.laboratory.experiment.meters.run_metrics import PoolLoad, RunMetrics
+from swarmlab.laboratory.experiment.meters.task_meter import SETTLED
 from swarmlab.laboratory.experiment.players import trace_player
 from swarmlab.laboratory.experiment.players.job_gate import needs_gate
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task
@@ -241,7 +242,7 @@ class PoolPlayer:
         decisions = self._decide_until(limit, trace_player.MOST_IDLE_EVENTS)
         end = max([self._last_end, *cluster.running.values()])
         if cluster.waiting or self._arrived < len(self._jobs):
-            end = max(end, cluster.events.start + cluster.trace.span) + trace_player.SETTLED
+            end = max(end, cluster.events.start + cluster.trace.span) + SETTLED
             end = limit if decisions.has_timer else max(end, decisions.now)
         end = max(end, cluster.events.now)
         self._pass_time(api.Instant(min(end, limit)), inclusive=True)

@@ -12,10 +12,10 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.control_plane.virtual.virtual_cluster import FIRST_REPORT, LOST_AFTER, VirtualCluster
+from swarmlab.control_plane.virtual.virtual_cluster import FIRST_REPORT, VirtualCluster
 from swarmlab.framework.component.virtual_time import ScheduledEvent
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.meters.task_meter import FAILED
+from swarmlab.laboratory.experiment.meters.task_meter import FAILED, SETTLED
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
 from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
@@ -39,8 +39,6 @@ REPORT_PERIOD = api.SECOND
 REPORTS = 10_000
 #: Time from the last arrival, machine event or start of a waiting task to the end of the time averages.
 AFTER = api.seconds(5)
-#: Time after which the cluster has handled each change of the player, also the loss of a machine.
-SETTLED = api.Duration(2 * LOST_AFTER)
 #: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
 MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
 #: Number of services that an error names.
@@ -111,8 +109,10 @@ class TracePlayer:
         self._end_of: dict[api.TaskId, api.Instant] = {}
         #: Heap of (end, task without a service). A task that was lost is created again with another id.
         self._ends: list[tuple[api.Instant, api.TaskId]] = []
-        #: Number of pending tasks, without those that fit on no machine.
+        #: Number of pending tasks. Of those that fit on no machine, it has only the replicas.
         self._pending = 0
+        is_replicated = np.array([is_service(kind) and not is_global(kind) for kind in trace.kinds])[trace.kind]
+        self._rejected_replicas = int((self._rejected & is_replicated & (trace.job == NO_JOB)).sum())
         self._period = max(1, trace.span // REPORTS)
         #: Time of the last arrival, machine event or reported end.
         self._last_change = api.after(control_plane.events.start, trace.span)
@@ -152,7 +152,8 @@ class TracePlayer:
     def is_waiting(self) -> bool:
         """Whether a task may have yet to start."""
         is_lost = self._elapsed <= self._unnoticed_until
-        return bool(self._pending or self.progress.unstarted or is_lost or self._control_plane.is_busy)
+        is_pending = self._pending > self._rejected_replicas
+        return bool(is_pending or self.progress.unstarted or is_lost or self._control_plane.is_busy)
 
     def run_past_next_starts(self) -> bool:
         """Run until a waiting task has started, and no other one for `AFTER`. Return False if none ever will."""

@@ -74,7 +74,7 @@ class ClusterAdapter:
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster, self.events, self.host, self.ids = cluster, cluster.events, cluster.host, cluster.manager._ids
         self.is_metered, self.switching_until = False, cluster.events.now
-        self.rebalancer, self.lost_after = None, api.seconds(15)
+        self.rebalancer, self.lost_after = None, seconds(15)
 
     @property
     def view(self) -> Any:
