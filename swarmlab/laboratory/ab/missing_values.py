@@ -48,8 +48,8 @@ def describe_stateful(name: str, arm: Arm) -> str:
 
 def judge_lower_bounds(comparison: Comparison, runs: RunPairs) -> Comparison:
     """Return the comparison with a makespan of unfinished work marked. That proves only a loss to finished work."""
-    arms = zip(("baseline", "candidate"), zip(*runs, strict=True), strict=False)
-    bounded = tuple(arm for arm, own in arms if any(run.is_lower_bound(MAKESPAN) for run in own))
+    sides = {"baseline": runs, "candidate": [pair[::-1] for pair in runs]}
+    bounded = tuple(arm for arm, pairs in sides.items() if any(_omits_work(*pair) for pair in pairs))
     old = next((effect for effect in comparison.effects if effect.metric == MAKESPAN), None)
     if old is None or not bounded:
         return comparison
@@ -69,6 +69,12 @@ def judge_lower_bounds(comparison: Comparison, runs: RunPairs) -> Comparison:
     who = "both arms leave" if len(bounded) > 1 else f"the {bounded[0]} leaves"
     reason = f"{who} work unfinished, so the makespan is only a lower bound"
     return replace(comparison.with_verdict(INCONCLUSIVE, reason, LOWER_BOUND), seeds_needed=0)
+
+
+def _omits_work(run: RunResult, other: RunResult) -> bool:
+    """Return whether its makespan lacks unfinished work, or rejected work that the other run has done."""
+    rejects_more = run.metrics.get("rejected", 0) > other.metrics.get("rejected", 0)
+    return run.is_lower_bound(MAKESPAN) or (rejects_more and bool(run.metrics.get("unfinished_work")))
 
 
 def judge_missing_values(

@@ -32,6 +32,8 @@ from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 
 #: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
+#: The part of the progress of a task that comes with its start, and not with its arrival.
+_SHARE_OF_START = 0.75
 
 
 class RunCallbacks(NamedTuple):
@@ -96,7 +98,7 @@ class TraceRun:
         else:
             share = min(self._cluster.elapsed / self._prepared.end, 1.0)
             if not self._run.horizon:
-                share = min(share, 1 - self._metrics.tasks.waiting / len(self._trace))
+                share -= _SHARE_OF_START * self._metrics.tasks.waiting / len(self._trace)
         self._done = max(self._done, min(share, 1 - 1 / STEPS))
         if self._callbacks.progress is not None:
             self._callbacks.progress(self._done)
@@ -161,8 +163,8 @@ class TraceRun:
         trace, metrics = self._trace, dict[str, float]()
         if self._has_totals and (trace.job == NO_JOB).any():
             boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
-            times = self._player.progress.times
-            metrics["unserved_time"] = unserved_share(trace, times, self._metrics.end, boot_time)
+            times, is_cut = self._player.progress.times, bool(self._run.horizon)
+            metrics["unserved_time"] = unserved_share(trace, times, self._metrics.end, boot_time, is_cut=is_cut)
         metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
         for share in (50, 99):
             metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6

@@ -15,6 +15,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
@@ -61,8 +62,9 @@ class Backlog:
         self._order: list[BacklogEntry] = []
         #: The least nano-CPUs and bytes of a task of each of them; -1 if it is offered whatever its size.
         self._cpus, self._memory = array("q"), array("q")
-        #: {key of an entry without a job: the service that it was made with, if it has one}
-        self._services: dict[Key, api.Service | None] = {}
+        #: {service, or "": the keys of its entries without a job}, and the services that these were made with.
+        self._services: dict[api.ServiceId, set[Key]] = {}
+        self._versions: dict[api.ServiceId, api.Service | None] = {}
         #: Keys of the entries that are outdated, that have no shape, and that have several batches.
         self._outdated: set[str | Key] = set()
         self._shapeless: set[str | Key] = set()
@@ -104,7 +106,10 @@ class Backlog:
                 self._tasks[task.id], self._keys[task.id] = task, key
             self._unknown.difference_update(batch.names)
             self._outdated.add(key)
-        self._outdated.update(key for key, old in self._services.items() if old and snapshot.service(old.id) is not old)
+        for name, old in self._versions.items():
+            new = self._versions[name] = snapshot.service(name)
+            if new is not old and _without_scale(new) != _without_scale(old):
+                self._outdated |= self._services[name]
         while self._outdated:
             self._update(self._outdated.pop(), snapshot)
 
@@ -122,12 +127,15 @@ class Backlog:
         if not tasks:
             del self._members[key]
             if not isinstance(key, str):
-                del self._services[key]
+                self._services[key[0]].remove(key)
+                if not self._services[key[0]]:
+                    del self._services[key[0]], self._versions[key[0]]
             return
         if isinstance(key, str):
             service, batches = None, to_batches(group_tasks(sorted(tasks, key=attrgetter("id"))))
         else:
-            service = self._services[key] = snapshot.service(key[0]) if key[0] else None
+            service = self._versions[key[0]] = snapshot.service(key[0])
+            self._services.setdefault(key[0], set()).add(key)
             batches = [TaskBatch(name_batch(key, tasks[0]), tuple(tasks), tuple(names))]
         groups = [to_group(batch.id, batch.tasks[0], service, len(batch.tasks)) for batch in batches]
         entry = self._entries[key] = BacklogEntry(
@@ -184,6 +192,11 @@ class Backlog:
             return shortcuts.places_in_order
         # A job of several batches may be placed in part. Then the plan is made again, for the other entries too.
         return shortcuts.is_stateless and all(one.last < other.first for one, other in pairwise(self._order))
+
+
+def _without_scale(service: api.Service | None) -> api.ServiceSpec | None:
+    """Return what an entry reads of its service. Each scaling adds an entry, and need not renew the others."""
+    return replace(service.spec, replicated=None) if service else None
 
 
 def _batches_of(entries: Iterable[BacklogEntry]) -> list[TaskBatch]:

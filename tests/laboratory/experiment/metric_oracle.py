@@ -508,5 +508,6 @@ class Oracle:
         for task in self.tasks:
             wanted = 0 if task.job else min(max(self.end - task.arrival - grace, 0), task.lifetime)
             whole += wanted
-            lost += max(wanted - max(self.end - task.start, 0), 0)
+            if self.run.horizon or NEVER in (task.lifetime, task.start):
+                lost += max(wanted - max(self.end - task.start, 0), 0)
         return {"unserved_time": ratio(lost, whole)}

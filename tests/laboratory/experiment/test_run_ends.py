@@ -104,16 +104,16 @@ def test_a_backlog_shows_progress_and_can_be_interrupted(table):
     run, shares = a_run(table(HEAD, "0,60,16,1,")), []
     simulate(run, progress=shares.append)
     assert shares == sorted(shares)
-    assert {0.25, 0.5, 0.75, 1.0} <= set(shares)
+    assert {0.4375, 0.625, 0.8125, 1.0} <= set(shares)
 
     def interrupt(share):
-        if share == 0.5:
+        if share == 0.625:
             raise KeyboardInterrupt
 
     with pytest.raises(Interrupted) as caught:
         simulate(run, progress=interrupt)
     result = caught.value.outcome
-    assert (result.done, result.metrics["unplaced"], result.lower_bounds) == (0.5, 0.5, ("makespan_seconds",))
+    assert (result.done, result.metrics["unplaced"], result.lower_bounds) == (0.625, 0.5, ("makespan_seconds",))
     assert len(result.ends) == 3
 
 
@@ -155,6 +155,22 @@ def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, 
     [makespan] = [effect for effect in comparison["effects"] if effect["metric"] == "makespan_seconds"]
     assert (comparison["verdict"], makespan.get("lower_bounds", [])) == (verdict, bounds)
     assert (makespan["verdict"] == "inconclusive") == ("baseline" in bounds)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("last_row", "metric", "verdict"),
+    [
+        ("0,60,1,1,", "makespan", "better"),
+        ("0,1h,1,5,", "makespan", "inconclusive"),
+        ("0,1h,1,9,", "makespan", "better"),
+        ("1,60,1,4,", "pending_p99", "better"),
+    ],
+)
+def test_a_larger_node_is_never_worse(table, last_row, metric, verdict):
+    clusters = "--cluster=1x4cpu/8GiB@idle_watts=1", "--candidate-cluster=1x8cpu/8GiB@idle_watts=1"
+    words = ["ab", "--workload", table(HEAD, "0,,1,1,", "0,60,20,1,", last_row), *clusters, f"--metric={metric}"]
+    assert f"verdict: {verdict}" in run_command([*words, "--seeds=2", "--jobs=1"]).out
 
 
 @pytest.mark.parametrize("hook", ["swarmlab_measure", "swarmlab_metrics"])

@@ -58,14 +58,16 @@ def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: boo
     return np.where(is_waiting, np.maximum(waiting_work(trace, times), 1), ahead)
 
 
-def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time: int) -> float:
+def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time: int, *, is_cut: bool) -> float:
     """Return `unserved_time`: the share of their time until `now` that tasks without a job lost by late starts.
 
-    Such a task is not `unfinished` once it has started, however late. A wait for one boot and a minute is no loss.
+    Such a task is not `unfinished` once it has started, however late. A wait for one boot and a minute is no loss. Nor
+    is any wait of a finite task, which runs to its end unless the run `is_cut`.
     """
     lifetime = np.where(trace.lifetime == ENDLESS, now, trace.lifetime) * (trace.job == NO_JOB)
     wanted = np.clip(now - trace.at - boot_time - api.MINUTE, 0, lifetime).astype(np.float64)
-    served = np.where(times.starts == NOT_STARTED, 0, now - times.starts)
+    served = np.where(is_cut | (trace.lifetime == ENDLESS), now - times.starts, lifetime)
+    served[times.starts == NOT_STARTED] = 0
     return float(np.maximum(wanted - served, 0).sum() / max(wanted.sum(), 1))
 
 

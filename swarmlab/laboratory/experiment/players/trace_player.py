@@ -329,7 +329,7 @@ class TracePlayer:
         for change in event.changes:
             task, old = change.object, change.old
             if type(task) is api.Task:
-                self._pending += change.kind is not _REMOVED and self._is_pending(task)
+                self._pending += -self._is_pending(task) if change.kind is _REMOVED else self._is_pending(task)
                 self._pending -= type(old) is api.Task and self._is_pending(old)
                 state = task.status.state
                 if change.kind is _UPDATED and type(old) is api.Task and state is not old.status.state:
