@@ -1,6 +1,7 @@
 """Long queues: plans that must fail are left out, and no schedule changes."""
 
 import random
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -9,7 +10,9 @@ from size_limits import SHORTCUTS, with_tiny
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
+from swarmlab.scheduling.scheduler import backlog
 from swarmlab.scheduling.scheduler import round as scheduling_round
+from swarmlab.scheduling.scheduler.room import find_small_enough
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
@@ -85,6 +88,7 @@ def compare(monkeypatch, planned):
         jobs = run_workload(*arguments, **options).jobs
         count, with_shortcuts, placements = len(planned), placements, []
         monkeypatch.setattr(Host, "shortcuts", None)
+        monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 10**9)
         assert run_workload(*arguments, **options).jobs == jobs
         assert placements == with_shortcuts != []
         return count / (len(planned) - count)
@@ -145,6 +149,26 @@ def test_renewed_reservations_equal_single_ones(seed, table, monkeypatch):
 def test_tasks_without_a_job_are_not_planned_again(service, table, compare):
     rows = [f"{task},{50 + task % 7 * 9},{4.1 + task % 15 / 10:.1f},{service and task % 15}" for task in range(30)]
     assert compare(table("arrival,lifetime,cpus,service", *rows), CLUSTER) < 0.4
+
+
+@pytest.mark.slow
+@pytest.mark.search(2)
+@pytest.mark.parametrize("strategy", ["spread", "random", Counting])
+@pytest.mark.parametrize("service", ["", "web"])
+def test_a_backlog_of_many_sizes_places_as_plain_rounds_do(strategy, service, seed, table, compare, monkeypatch):
+    monkeypatch.setattr(backlog, "FEW_ENTRIES", 2)
+    rng, rows = random.Random(seed), []
+    for task in range(40):
+        cpus, memory = rng.choice([1, 2, 5, 8]), rng.choice([1, 9, 20, 32])
+        rows.append(f"{task // 3},{rng.randint(20, 200)},{cpus},{memory}GiB,{service and f'web{cpus}-{memory}'}")
+    workload = f"{table('arrival,lifetime,cpus,memory,service', *rows)} | failures:mtbf=5m,mttr=1m,span=10m"
+    assert compare(workload, CLUSTER, strategy, skip_estimates=True) <= 1
+
+
+def test_a_size_must_fit_on_one_ready_node():
+    nodes = SimpleNamespace(cpu_free=np.array([4, 1, 9]), memory_free=np.array([1, 4, 9]), ready=np.arange(3) < 2)
+    cpus, memory = np.array([(4, 1), (1, 4), (2, 2), (5, 0), (-1, -1)]).T
+    assert find_small_enough(cpus, memory, nodes).tolist() == [True, True, False, False, True]
 
 
 def scattered(table, count=1):

@@ -11,9 +11,12 @@ from swarmlab import api
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.experiment.execution import results
 from swarmlab.laboratory.experiment.meters import reason_recorder
+from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Interrupted, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import hookimpl
+from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.testing import a_service, a_task
 
 HEAD = "arrival,lifetime,count,cpus,service"
 NODE = "1x4cpu/8GiB"
@@ -69,6 +72,28 @@ def test_an_export_thins_out_its_scrapes_in_a_backlog(table, tmp_path):
 def test_an_export_ends_with_the_averages(stuck, tmp_path):
     run_command(["sim", "run", stuck, "--cluster", NODE, "--export", "openmetrics", f"{tmp_path}/run.om"])
     assert (tmp_path / "run.om").read_text().count("\nswarmlab_raft_leader") == 8
+
+
+def test_a_task_that_has_just_got_its_node_is_followed(table):
+    result = simulate(a_run(table(HEAD, "0,4.5,1,4,", "1,,1,4,")))
+    assert (result.metrics["unfinished"], result.ends["averages"]) == (0, api.seconds(11.6))
+
+
+def test_a_replica_that_fits_nowhere_is_not_followed(table):
+    assert simulate(a_run(table(HEAD, "0,9h,1,1,", "0,,2,9,huge"))).ends["starts"] == api.seconds(5)
+
+
+def test_the_new_task_of_a_move_is_not_unplaced():
+    web = a_service("web")
+    task = replace(a_task("t", web), annotations=api.Annotations(labels={MOVE_FROM: "old"}))
+    meter = TaskMeter(SimpleNamespace(events=SimpleNamespace(start=0)), 0)
+    assert [meter.read([one], 9, 9)["unplaced"] for one in (task, a_task("t", web))] == [0, 1]
+
+
+def test_a_node_that_fails_while_it_is_off_has_not_booted(table):
+    workload = table(HEAD, "0,10,1,1,") + " | failures:mtbf=5h,mttr=1h,span=48h"
+    result = simulate(a_run(workload, cluster=f"{NODE}@boot_time=1s", plugins=("sleep",)))
+    assert (result.has_outages, result.metrics["boots"]) == (True, 0)
 
 
 def test_sim_place_shows_what_does_not_fit_at_once(table):
@@ -146,15 +171,26 @@ def test_an_earlier_result_shows_a_lower_bound_by_its_unfinished_work(table, cpu
         ((1, 2), "30s", "--metric=waiting", "better", ["baseline", "candidate"]),
         ((2, 1), "150s", "--metric=makespan", "worse", ["candidate"]),
         ((2, 1), "30s", "--metric=makespan", "worse", ["baseline", "candidate"]),
+        ((2, 1), "150s", "--gate=makespan<=+1%", "worse", ["candidate"]),
+        ((1, 2), "30s", "--metric=makespan --metric=nodes_used:lower", "worse", ["baseline", "candidate"]),
     ],
 )
 def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, verdict, bounds):
     clusters = f"--cluster={nodes[0]}x4cpu/8GiB", f"--candidate-cluster={nodes[1]}x4cpu/8GiB"
-    words = ["ab", "--workload", table(HEAD, "0,60,16,1,"), *clusters, rule, f"--horizon={horizon}", "--seeds=2"]
+    words = [
+        "ab",
+        "--workload",
+        table(HEAD, "0,60,16,1,"),
+        *clusters,
+        *rule.split(),
+        f"--horizon={horizon}",
+        "--seeds=2",
+    ]
     [comparison] = json.loads(run_command([*words, "--jobs=1", "--skip-estimates", "-o", "json"]).out)["comparisons"]
     [makespan] = [effect for effect in comparison["effects"] if effect["metric"] == "makespan_seconds"]
     assert (comparison["verdict"], makespan.get("lower_bounds", [])) == (verdict, bounds)
     assert (makespan["verdict"] == "inconclusive") == ("baseline" in bounds)
+    assert all((gate["verdict"] == "failed") == (verdict == "worse") for gate in comparison.get("gates", ()))
 
 
 @pytest.mark.slow

@@ -246,6 +246,9 @@ def test_the_backlog_keeps_a_long_queue_until_its_service_is_gone(has_shortcuts)
     for unknown in (None, set()):
         decide(harness, pending, backlog)
         assert backlog.keep(pending.tasks) == unknown
+    refused = [replace(task, status=replace(task.status, err="no room")) for task in harness.view.tasks()]
+    decide(harness, known := PendingTasks(refused))
+    assert known.count_codes() == pending.count_codes() != {"queued": LEAST_BACKLOG}
     harness.create(a_node("large", cpus=9))
     harness.host.real_time = not has_shortcuts
     assert len(decide(harness, pending, backlog).changes.placed) == 1

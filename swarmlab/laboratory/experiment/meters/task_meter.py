@@ -13,7 +13,7 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
+from swarmlab.scheduling.facts.task_states import created_at, is_excluded, is_live, is_pending
 from swarmlab.scheduling.moves import is_move
 
 #: Time after which the cluster has handled each change of the player, also the loss of a machine.
@@ -76,9 +76,12 @@ class TaskMeter(Meter):
                 if state is before:
                     continue
                 if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
-                    created = (new.meta.updated_at if is_excluded(old) else new.meta.created_at) or api.Instant(0)
+                    now = new.meta.updated_at
+                    created = now if is_excluded(old) else new.meta.created_at
+                    assert now is not None, "the store sets it"
+                    assert created is not None, "the store sets it"
                     self._created.append(created)
-                    self._wait_times.append((new.meta.updated_at or created) - created)
+                    self._wait_times.append(now - created)
                 elif before is _RUNNING and state in FAILED and is_live(old):
                     self.restarts += 1
             elif type(new) is api.Node:
@@ -106,7 +109,7 @@ class TaskMeter(Meter):
         created, wait_times = np.array(self._created, np.int64), np.array(self._wait_times, np.int64)
         is_placed = created + wait_times <= now
         created, wait_times = created[is_placed], wait_times[is_placed]
-        waiting = [task.meta.created_at or now for task in tasks if is_pending(task) and not is_move(task)]
+        waiting = [created_at(task) for task in tasks if is_pending(task) and not is_move(task)]
         still = waited_until - np.array([at for at in waiting if at >= self._since], np.int64)
         waits = np.concatenate([wait_times[created >= self._since], still]) / 1e9
         return {
