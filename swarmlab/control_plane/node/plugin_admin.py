@@ -6,8 +6,8 @@ from typing import Any
 from swarmlab import api
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of, reload_plugins
-from swarmlab.plugin.hosting.reload import releasing_code
+from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of
+from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
 
 #: Records an event: (component, name, fields).
@@ -102,11 +102,7 @@ class PluginAdmin:
         """
 
         def replace_plugins() -> tuple[str, ...]:
-            with releasing_code(self._host):
-                reloaded = reload_plugins(self._host, name)
-                reloaded.dry_run(self._scheduler.view_for(view, self._clock(), reloaded.host))
-                self._host.replace_plugins(reloaded.host, reloaded.names)
-            return reloaded.names
+            return replace_code(self._host, name, lambda host: self._scheduler.view_for(view, self._clock(), host))
 
         try:
             names = self._run_reload(replace_plugins)

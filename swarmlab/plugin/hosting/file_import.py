@@ -11,7 +11,7 @@ import importlib.util
 import os
 import re
 import sys
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from difflib import get_close_matches
@@ -55,6 +55,8 @@ class FileImport:
         #: {path within the folder: content}. No bytecode is cached: that misses a change within one second.
         self.sources = _PINNED.get(self.file, {})
         self._shared = _shared
+        #: The loads whose modules it shares.
+        self._lenders: set[FileImport] = set()
         self._builtins = {**vars(builtins), "__import__": self._import}
         #: The folder, the file's path within it, and the name of the top-level package if that is imported.
         self._folder, self.entry, self._package = self.file.parent, self.file.name, ""
@@ -112,6 +114,27 @@ class FileImport:
         for path, (module, _) in list(self._shared.items()):
             if module not in modules:
                 del self._shared[path]
+
+    def list_used_modules(self) -> set[ModuleType]:
+        """Return its modules, and those that a shared one has imported through the load that executed it."""
+        used, files = set(self._modules.values()), {str(self._folder / file) for file in self.sources}
+        for load in self._lenders:
+            used.update(module for module in load._modules.values() if vars(module).get("__file__") in files)
+        return used
+
+    def release(self, used: Collection[ModuleType]) -> None:
+        """Drop the references to its modules, except to those that other loads use."""
+        self.share_only(used)
+        self._lenders.clear()
+        unused = {name: module for name, module in self._modules.items() if module not in used}
+        for name, module in unused.items():
+            package, _, member = name.rpartition(".")
+            members = vars(self._modules[package]) if package in self._modules else {}
+            for table, key in (members, member), (sys.modules, name), (sys.modules, module.__name__):
+                if table.get(key) is module:
+                    del table[key]
+        kept = {name: module for name, module in self._modules.items() if name not in unused}
+        self._modules = {"": ModuleType(self._prefix), **kept}
 
     def read_sources(self) -> dict[Path, bytes]:
         """Read the file and all neighbours that import statements reach, so that a later import gets this version."""
@@ -234,6 +257,9 @@ class FileImport:
         except PermissionError as error:
             raise ModuleNotFoundError(f"{file} cannot be read; {_CONFINED}", name=name) from error
         path, shared = self._folder / file, self._find_shared(file)
+        if shared:
+            lender = self._shared[path][1]
+            self._lenders |= {lender, *lender._lenders}
         module = shared or self._create_module(self._prefix if is_top else f"{self._prefix}.{name}", path)
         self._modules[name] = sys.modules[module.__name__] = module  # Dataclasses and pickle look it up there.
         if is_public:
@@ -336,27 +362,6 @@ def forget_imports() -> None:
         load.share_only(())
     _IMPORTS.clear()
     forget_shared_modules()
-
-
-def save_imports() -> Callable[[], None]:
-    """Return a function that undoes all later imports of files."""
-    imports, modules = dict(_IMPORTS), _list_registered()
-
-    def restore() -> None:
-        forget_shared_modules()
-        _IMPORTS.clear()
-        _IMPORTS.update(imports)
-        for name in _list_registered():
-            del sys.modules[name]
-        sys.modules.update(modules)
-
-    return restore
-
-
-def _list_registered() -> dict[str, ModuleType]:
-    """Return the entries of `sys.modules` for loaded files. The modules of a package have two each."""
-    modules = {name: module for name, module in sys.modules.copy().items() if type(module) is ModuleType}
-    return {name: module for name, module in modules.items() if is_loaded_file(vars(module).get("__name__", ""))}
 
 
 def suggest_files(path: str) -> str:

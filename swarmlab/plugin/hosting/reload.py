@@ -1,7 +1,6 @@
 """Reload plugin files while their host keeps running."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Mapping
 from difflib import get_close_matches
 from functools import partial
 from typing import Any, NamedTuple, Protocol, runtime_checkable
@@ -9,6 +8,7 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.loading import Catalog, begin_loading, is_file, load_plugin, load_strategy_class
 from swarmlab.plugin.hosting.registry import check_rebalance_strategy, create_strategy
@@ -17,17 +17,25 @@ from swarmlab.plugin.views import ClusterView
 
 #: Maximum number of services in a dry run.
 DRY_RUN_SERVICES = 20
+#: Time to free replaced code, after its exit handlers.
+_RELEASE_TIME = 3 * api.SECOND
 
 
 @runtime_checkable
 class ReloadingLoader(Protocol):
     """A `PluginLoader` that keeps all code until it is told to release it."""
 
-    def begin_reload(self) -> None:
-        """Remember what is loaded now."""
+    def begin_trial(self) -> None:
+        """Load files in a temporary process from now on. Code that is already loaded stays where it is."""
 
-    def end_reload(self, has_succeeded: bool) -> None:
-        """Release the code that was replaced since `begin_reload`; after a failure, the new code."""
+    def end_trial(self) -> None:
+        """Kill that process."""
+
+    def release_replaced(self, seconds: float) -> None:
+        """Finalize the running version of the tried files. Its exit handlers get these seconds."""
+
+    def load_tried(self, name: str) -> None:
+        """Load the tried version of a strategy or plugin in the lasting process."""
 
 
 class ReloadedPlugins(NamedTuple):
@@ -50,27 +58,48 @@ class ReloadedPlugins(NamedTuple):
                 raise fault
 
 
-@contextmanager
-def releasing_code(host: Host) -> Iterator[None]:
-    """Release the code that a reload within the context replaces. If that raises, release the new code instead."""
-    loader, caller = host.registry.catalog.loader, host.caller
-    if not isinstance(loader, ReloadingLoader) or not _list_files(host):
-        yield
-        return
+def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView]) -> tuple[str, ...]:
+    """Try the result of `reload_plugins` in a dry run, and then use it. Return its names.
 
-    def call(work: Callable[[], None]) -> None:
+    The old code ends before the new one is imported beside the other plugins, since both may use the same files.
+    """
+
+    def try_files() -> ReloadedPlugins:
+        reloaded = reload_plugins(host, name)
+        reloaded.dry_run(view_for(reloaded.host))
+        return reloaded
+
+    loader = host.registry.catalog.loader
+    if isinstance(loader, ReloadingLoader) and _list_files(host):
+        loader.begin_trial()
         try:
-            caller.call_with_timeout(work, "plugins", "reload", caller.limits.decision)
-        except api.PluginError as error:  # The process has ended, which does not change the result of the reload.
+            reloaded = try_files()
+        finally:
+            loader.end_trial()
+        _switch_code(host.caller, loader, reloaded.names)
+    else:
+        reloaded = try_files()
+    host.replace_plugins(reloaded.host, reloaded.names)
+    return reloaded.names
+
+
+def _switch_code(caller: PluginCaller, loader: ReloadingLoader, names: Collection[str]) -> None:
+    limit = caller.limits.decision
+
+    def release() -> None:
+        work = partial(loader.release_replaced, limit / api.SECOND)
+        try:
+            caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
+        except api.PluginError as error:  # The process has ended, which has released the code, too.
             caller.add_fault(error)
 
-    call(loader.begin_reload)
-    has_succeeded = False
+    release()
     try:
-        yield
-        has_succeeded = True
-    finally:
-        call(partial(loader.end_reload, has_succeeded))
+        for name in names:
+            caller.call_with_timeout(partial(loader.load_tried, name), name, "import", limit)
+    except api.PluginError:
+        release()  # The next call imports the old version again.
+        raise
 
 
 def _list_files(host: Host) -> Collection[str]:

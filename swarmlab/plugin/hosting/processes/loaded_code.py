@@ -1,8 +1,10 @@
-"""The strategies and plugins of a plugin process. A reload releases those that it replaces, or else its own."""
+"""The strategies and plugins of a plugin process. A reload releases those that it replaces."""
 
 import atexit
 import logging
+import signal
 import sys
+import time
 import typing
 import weakref
 from collections.abc import Callable, Collection
@@ -11,12 +13,15 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.file_import import FileImport, is_loaded_file, save_imports
+from swarmlab.plugin.hosting.file_import import FileImport, is_loaded_file
 from swarmlab.plugin.hosting.formulas import FormulaTracer
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.processes.process_exit import collect_garbage, flush_files
+from swarmlab.plugin.hosting.processes.process_exit import collect_garbage
 
 _log = logging.getLogger(__name__)
+
+#: Time for each exit handler that follows an interrupted one.
+_LATE_SECONDS = 0.2
 
 
 class LoadedClass(NamedTuple):
@@ -34,17 +39,11 @@ class CodeOrigin(NamedTuple):
     is_strategy: bool
 
 
-class _BeforeReload(NamedTuple):
-    classes: dict[tuple[str, bytes], LoadedClass]
-    numbers: set[int]
-    restore_imports: Callable[[], None]
-
-
 class _ExitHandler:
-    """An exit handler of a plugin's file. `builtins` identifies the `FileImport` that has registered it."""
+    """An exit handler of a plugin's file. `namespace` is that of the module that has registered it."""
 
-    def __init__(self, call: partial[object], function: object, builtins: object) -> None:
-        self._call, self._function, self.builtins = call, function, builtins
+    def __init__(self, call: partial[object], function: object, namespace: object) -> None:
+        self._call, self._function, self.namespace = call, function, namespace
 
     def __call__(self) -> None:
         self._call()
@@ -72,7 +71,7 @@ def track_exit_handlers() -> None:
         caller = sys._getframe(1)
         if not is_loaded_file(caller.f_globals.get("__name__", "")):
             return register(function, *arguments, **named)
-        handler = _ExitHandler(partial(function, *arguments, **named), function, caller.f_builtins)
+        handler = _ExitHandler(partial(function, *arguments, **named), function, caller.f_globals)
         _handlers.append(weakref.ref(handler))
         register(handler)
         return function
@@ -93,61 +92,47 @@ class LoadedCode:
         self.origins: dict[int, CodeOrigin] = {}
         #: By that number, and the name of the call.
         self.tracers: dict[tuple[int, str], FormulaTracer] = {}
-        self._before: _BeforeReload | None = None
 
-    def begin_reload(self) -> None:
-        flush_files()  # The new code may open the same ones.
-        self._before = _BeforeReload(dict(self.classes), set(self.origins), save_imports())
-
-    def end_reload(self, has_succeeded: bool) -> tuple[int, ...]:
-        """Release the code that is no longer in use, and return the numbers of its strategies and plugins."""
-        unused = self._commit() if has_succeeded else self._roll_back()
-        self._before = None
-        for number in unused:
-            del self.origins[number]
+    def release(self, specs: Collection[tuple[str, bool]], seconds: float) -> tuple[int, ...]:
+        """Finalize the code of each (spec, is_strategy), and return its numbers. `seconds`: for its exit handlers."""
+        unused = {number: one.load for number, one in self.origins.items() if (one.spec, one.is_strategy) in specs}
+        self.origins = {number: one for number, one in self.origins.items() if number not in unused}
+        modules = {module for one in self.origins.values() if one.load for module in one.load.list_used_modules()}
+        _run_exit_handlers(modules, seconds)
+        for number, load in unused.items():
             self.strategies.pop(number, None)
             self.plugins.pop(number, None)
+            if load is not None:
+                load.release(modules)
+        self.classes = {key: loaded for key, loaded in self.classes.items() if (key[0], True) not in specs}
         self.tracers = {key: tracer for key, tracer in self.tracers.items() if key[0] in self.origins}
-        loads = [origin.load for origin in self.origins.values() if origin.load is not None]
-        modules = {module for load in loads for module in (load.module, *load.neighbours)}
-        for load in loads:
-            load.share_only(modules)
-        _remove_exit_handlers(modules, should_run=has_succeeded)
         for clear_cache in getattr(typing, "_cleanups", ()):  # `Optional[Model]` keeps the module of that class.
             clear_cache()
         collect_garbage()
-        return unused
-
-    def _commit(self) -> tuple[int, ...]:
-        """Remove the replaced classes. Return the numbers whose file the reload has imported again."""
-        assert self._before is not None, "a reload has begun"
-        earlier = {self.origins[number] for number in self._before.numbers}
-        renewed = {(one.spec, one.is_strategy): one.load for one in self.origins.values() if one not in earlier}
-        for (spec, source), loaded in list(self.classes.items()):
-            if renewed.get((spec, True), loaded.load) is not loaded.load:
-                del self.classes[spec, source]
-        replaced = {one for one in earlier if (one.spec, one.is_strategy) in renewed}
-        return tuple(number for number, origin in self.origins.items() if origin in replaced)
-
-    def _roll_back(self) -> tuple[int, ...]:
-        """Restore the classes and imports. Return the numbers that the reload has added."""
-        assert self._before is not None, "a reload has begun"
-        self.classes, numbers, restore_imports = self._before
-        restore_imports()
-        return tuple(number for number in self.origins if number not in numbers)
+        return tuple(unused)
 
 
-def _remove_exit_handlers(modules: Collection[ModuleType], *, should_run: bool) -> None:
-    """Unregister the handlers of the imports that have created none of these modules."""
-    in_use = {id(vars(module).get("__builtins__")) for module in modules}
+def _run_exit_handlers(used: Collection[ModuleType], seconds: float) -> None:
+    """Run and unregister the handlers of all other modules. Interrupt one that still runs after these seconds."""
+    namespaces, due = {id(vars(module)) for module in used}, time.monotonic() + seconds
     _handlers[:] = [reference for reference in _handlers if reference() is not None]
     for reference in _handlers[::-1]:
         handler = reference()
-        if handler is None or id(handler.builtins) in in_use:
+        if handler is None or id(handler.namespace) in namespaces:
             continue
         atexit.unregister(handler)
-        if should_run:
-            try:
-                handler()
-            except (Exception, SystemExit):
-                _log.exception("exit-handler-failed handler=%s", repr(handler))
+        try:
+            _call_with_limit(handler, max(due - time.monotonic(), _LATE_SECONDS))
+        except (Exception, SystemExit):
+            _log.exception("exit-handler-failed handler=%s", repr(handler))
+
+
+def _call_with_limit(handler: _ExitHandler, seconds: float) -> None:
+    """Call it in this thread, to which objects such as an sqlite3 connection are bound."""
+    on_alarm = signal.signal(signal.SIGALRM, lambda *_: sys.exit("the exit handler took too long"))
+    timer = signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        handler()
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, *timer)
+        signal.signal(signal.SIGALRM, on_alarm)

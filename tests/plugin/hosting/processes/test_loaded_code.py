@@ -2,15 +2,16 @@
 
 import gzip
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 
-from swarmlab.api import PluginError
+from swarmlab.api import SECOND, PluginError, UnknownPlugin
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
-from swarmlab.plugin import Host
+from swarmlab.plugin import FaultPolicy, Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
-from swarmlab.plugin.hosting.reload import releasing_code
+from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 pytestmark = pytest.mark.slow
@@ -71,11 +72,12 @@ def test_only_the_unused_version_is_released(name, tmp_path, monkeypatch):
 
         for old, new, broken in ("1", "2", "faulty"), ("2", "3", "unloadable"):
             reload(new)
-            assert events.read_text().split() == [f"load-{name}{new}", f"exit-{name}{old}", f"free-{name}{old}"]
+            load = f"load-{name}{new}"
+            assert events.read_text().split() == [load, f"exit-{name}{old}", f"free-{name}{old}", load]
             assert gzip.decompress((tmp_path / f"{name}{old}").read_bytes()) == b"row"
             with pytest.raises(PluginError):
                 reload(broken)
-            assert events.read_text().split() == [f"load-{name}{broken}", f"free-{name}{broken}"]
+            assert events.read_text().split() == [f"load-{name}{broken}"]
         assert len(process._connection.created) == 3
         assert not host.caller.pop_faults()
         events.write_text("")
@@ -86,5 +88,103 @@ def test_only_the_unused_version_is_released(name, tmp_path, monkeypatch):
 
 def test_a_reload_without_files_starts_no_process():
     process = PluginProcess(time.monotonic_ns, lambda _: pytest.fail("it was started"))
-    with releasing_code(Host.load(watch=process)):
-        assert process.read_memory() == 0
+    with pytest.raises(UnknownPlugin):
+        replace_code(Host.load(watch=process), "", None)
+
+
+SCRIPT = """
+import atexit, gzip, os, shutil, threading, time, weakref
+from pathlib import Path
+from swarmlab.plugin import Strategy, hookimpl
+from pack import helper
+V = Path("version").read_text()
+{}
+@hookimpl
+def swarmlab_score(node):
+    {}
+    return 1
+"""
+
+
+@pytest.fixture
+def running(tmp_path, monkeypatch):
+    """Runs the plugins a and b of one package, calls them before and after the block, and checks that b lives on."""
+    monkeypatch.chdir(tmp_path)
+
+    @contextmanager
+    def run(setup, score="pass"):
+        Path("pack").mkdir()
+        files = {
+            "version": "1",
+            "pack/__init__.py": "",
+            "pack/helper.py": "import pack.deep",
+            "pack/deep.py": "import atexit\nalive = [1]\natexit.register(alive.clear)",
+            "pack/a.py": SCRIPT.format(setup, score),
+            "pack/b.py": SCRIPT.format("os.mkdir('once')", "assert helper.pack.deep.alive"),
+        }
+        for file, text in files.items():
+            Path(file).write_text(text)
+        with closing(PluginProcess(time.monotonic_ns)) as process:
+            limits, web = FaultPolicy(decision=2 * SECOND, hook=2 * SECOND), a_service("web", 9)
+            host = Host.load("spread", ["./pack/a.py", "./pack/b.py"], watch=process, limits=limits)
+            harness = SchedulerHarness([a_node("n1"), a_node("n2")], web, host=host)
+            admin = PluginAdmin(host, harness.scheduler, lambda *_: None, lambda: harness.now)
+            harness.create(a_task("before", web))
+            Path("version").write_text("2")
+            pid = process._connection.pid
+            yield lambda: admin.reload(harness.view, "a", "me")
+            view = harness.scheduler.view_for(harness.view, harness.now, host)
+            view.score_parts(view.group_of(web.id))
+            assert (process._connection.pid, list(host.caller.pop_faults())) == (pid, [])
+
+    return run
+
+
+SAME_FILES = """
+os.makedirs("scratch", exist_ok=True)
+atexit.register(shutil.rmtree, "scratch")
+out = gzip.open("rows", "at")
+out.write(V)
+state = Path("state").read_text() if os.path.exists("state") else ""
+atexit.register(lambda: Path("state").write_text(state + V))
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+"""
+
+
+def test_the_new_version_takes_over_the_files_of_the_old_one(running):
+    with running(SAME_FILES, "Path('scratch/x').touch()") as reload:
+        reload()
+    assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"12"
+
+
+@pytest.mark.parametrize("fault", ["1 / 0", "os._exit(1)", "time.sleep(99)"])
+def test_a_failed_reload_leaves_no_thread_and_damages_no_file(running, fault):
+    score = "assert threading.active_count() == 2 and os.path.exists('scratch')"
+    with running(f"{SAME_FILES}if V == '2': {fault}", score) as reload, pytest.raises(PluginError):
+        reload()
+    assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"1"
+
+
+def test_a_crash_in_the_dry_run_spares_the_running_code(running):
+    with running("", "if V == '2': os._exit(1)") as reload, pytest.raises(PluginError, match="swarmlab_score"):
+        reload()
+
+
+def test_an_endless_exit_handler_is_interrupted(running):
+    with running("atexit.register(Path(V).touch)\nif V == '1': atexit.register(time.sleep, 99)") as reload:
+        reload()
+        assert Path("1").exists()
+
+
+def test_the_old_code_returns_if_only_the_second_import_fails(running):
+    with running("", "Path('old').touch()") as reload:
+        Path("old").unlink()
+        Path("pack/a.py").write_text(SCRIPT.format("os.mkdir('new')", "pass"))
+        with pytest.raises(PluginError, match="FileExistsError"):
+            reload()
+    assert Path("old").exists()
+
+
+def test_a_slow_library_does_not_fail_the_trial(running):
+    with running("if not hasattr(time, 'is_warm'): time.is_warm = time.sleep(2.2)") as reload:
+        assert reload() == ("a",)
