@@ -55,7 +55,7 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
     trace = fit_to_machines(trace, report, keeps_tasks=keeps_tasks)
     if run.placer != "platform":  # Its scheduler reads no such label.
         for sentence in describe_ignored_labels(trace, host):
-            report.doubt(sentence)
+            report.note(sentence)
     if trace.start and not keeps_tasks:
         of_start = describe_empty_start(run, trace)
         trace = redeploy(trace)

@@ -89,12 +89,19 @@ def test_a_scenario_plans_with_an_installed_strategy(package: Path) -> None:
     ("label", "why"),
     [("snog", "did you mean snug"), ("snug a=1", "no parameter 'a'"), ("snug a", "KEY=VALUE"), ("./a.py", "a name")],
 )
-def test_a_label_without_effect_is_a_doubt(label: str, why: str) -> None:
+def test_a_label_without_effect_is_a_note(label: str, why: str) -> None:
     result = simulate(on_stack(label))
-    [doubt] = result.doubts
-    assert why in doubt
-    assert doubt in result.notes
+    assert any(why in note for note in result.notes)
     assert "./a.py" not in result.run.named_strategies
+
+
+@pytest.mark.slow
+def test_ab_accepts_a_label_that_only_the_candidate_knows(capsys: pytest.CaptureFixture[str]) -> None:
+    on_stack("mine")
+    Path("mine.py").write_text(PACKAGE.replace("snug", "mine"))
+    flags = "--candidate ./mine.py --workload shop.yml --cluster 4x4cpu/8GiB --platform swarmlab --seeds 2"
+    assert main(["ab", *flags.split()]) == 1
+    assert "has no effect" in " ".join("".join(capsys.readouterr()).split())
 
 
 @pytest.mark.slow

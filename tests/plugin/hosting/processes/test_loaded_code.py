@@ -112,7 +112,7 @@ def running(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
     @contextmanager
-    def run(setup, score="pass"):
+    def run(setup, score="pass", strategy="spread"):
         Path("pack").mkdir()
         files = {
             "version": "1",
@@ -126,7 +126,7 @@ def running(tmp_path, monkeypatch):
             Path(file).write_text(text)
         with closing(PluginProcess(time.monotonic_ns)) as process:
             limits, web = FaultPolicy(decision=2 * SECOND, hook=2 * SECOND), a_service("web", 9)
-            host = Host.load("spread", ["./pack/a.py", "./pack/b.py"], watch=process, limits=limits)
+            host = Host.load(strategy, ["./pack/a.py", "./pack/b.py"], watch=process, limits=limits)
             harness = SchedulerHarness([a_node("n1"), a_node("n2")], web, host=host)
             admin = PluginAdmin(host, harness.scheduler, lambda *_: None, lambda: harness.now)
             harness.create(a_task("before", web))
@@ -168,6 +168,27 @@ def test_a_failed_reload_leaves_no_thread_and_damages_no_file(running, fault):
 def test_a_crash_in_the_dry_run_spares_the_running_code(running):
     with running("", "if V == '2': os._exit(1)") as reload, pytest.raises(PluginError, match="swarmlab_score"):
         reload()
+
+
+def test_a_strategy_outlives_a_crash_of_the_new_score_that_it_waits_for(running):
+    Path("asking.py").write_text("""
+from swarmlab.plugin import Moves, Strategy
+class Asking(Strategy):
+    name = "asking"
+    def rebalance(self, view, trigger):
+        open("asked", "w").close()
+        group = view.group_of(next(iter(view.services)))
+        view.after(Moves()).score_parts(group)
+        open("answered", "w").close()
+        return []
+    def score(self, node):
+        return 0
+""")
+    score = "if V == '2' and os.path.exists('asked'): os._exit(1)"
+    with running("", score, "./asking.py") as reload:
+        with pytest.raises(PluginError, match="swarmlab_score"):
+            reload()
+        assert Path("answered").exists()
 
 
 def test_an_endless_exit_handler_is_interrupted(running):
