@@ -8,8 +8,8 @@ import time
 import typing
 import weakref
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from functools import partial
-from types import ModuleType
 from typing import Any, NamedTuple
 
 from swarmlab.plugin import Strategy
@@ -79,6 +79,23 @@ def track_exit_handlers() -> None:
     vars(atexit)["register"] = register_tracked
 
 
+#: {log handler that a file has added: {logger: id of the namespace of that file}}
+_log_handlers = weakref.WeakKeyDictionary[logging.Handler, dict[logging.Logger, int]]()
+
+
+def track_log_handlers() -> None:
+    """Record the log handlers of files from now on. Loggers outlive a reload, and would write each line twice."""
+    add = logging.Logger.addHandler
+
+    def add_tracked(self: logging.Logger, hdlr: logging.Handler) -> None:
+        namespace = sys._getframe(1).f_globals
+        if is_loaded_file(namespace.get("__name__", "")):
+            _log_handlers.setdefault(hdlr, {})[self] = id(namespace)
+        add(self, hdlr)
+
+    logging.Logger.addHandler = add_tracked  # type: ignore[method-assign]
+
+
 class LoadedCode:
     """All references of a plugin server to the code of users."""
 
@@ -98,7 +115,9 @@ class LoadedCode:
         unused = {number: one.load for number, one in self.origins.items() if (one.spec, one.is_strategy) in specs}
         self.origins = {number: one for number, one in self.origins.items() if number not in unused}
         modules = {module for one in self.origins.values() if one.load for module in one.load.list_used_modules()}
-        _run_exit_handlers(modules, seconds)
+        namespaces = {id(vars(module)) for module in modules}
+        _run_exit_handlers(namespaces, seconds)
+        _remove_log_handlers(namespaces)
         for number, load in unused.items():
             self.strategies.pop(number, None)
             self.plugins.pop(number, None)
@@ -112,9 +131,20 @@ class LoadedCode:
         return tuple(unused)
 
 
-def _run_exit_handlers(used: Collection[ModuleType], seconds: float) -> None:
+def _remove_log_handlers(namespaces: Collection[int]) -> None:
+    """Remove those of all other modules. Their files close once no logger has them."""
+    for handler, owners in list(_log_handlers.items()):
+        for logger, namespace in list(owners.items()):
+            if namespace not in namespaces:
+                del owners[logger]
+                logger.removeHandler(handler)
+                with suppress(OSError, ValueError):  # It is closed; `logging.shutdown` does the same.
+                    handler.flush()
+
+
+def _run_exit_handlers(namespaces: Collection[int], seconds: float) -> None:
     """Run and unregister the handlers of all other modules. Interrupt one that still runs after these seconds."""
-    namespaces, due = {id(vars(module)) for module in used}, time.monotonic() + seconds
+    due = time.monotonic() + seconds
     _handlers[:] = [reference for reference in _handlers if reference() is not None]
     for reference in _handlers[::-1]:
         handler = reference()

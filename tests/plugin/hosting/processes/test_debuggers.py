@@ -37,6 +37,15 @@ def test_pdb_needs_no_flag_but_lifts_no_limit(tmp_path):
     assert "They work in: swarmlab sim run --plugin ./mine.py" in run(tmp_path, f"-m pdb {SIM} --run-timeout 1m", "c\n")
 
 
+@pytest.mark.parametrize("nodes", [3, 70])
+def test_a_line_breakpoint_sees_only_real_nodes(nodes, tmp_path):
+    (tmp_path / "shop.yml").write_text("services: {web: {image: x, deploy: {replicas: 12}}}")
+    words = f"-m pdb -m swarmlab sim run --plugin ./mine.py --cluster {nodes}x7cpu/8GiB --workload shop.yml"
+    output = run(tmp_path, words, "break mine.py:4, print('sees', type(node))\ncontinue\n")
+    assert "sees <class" in output
+    assert "Probe" not in output
+
+
 def test_pdb_in_a_plugin_process_names_a_command_that_works(tmp_path):
     plugin = PLUGIN.replace("    if", "    import pdb; pdb.set_trace()\n    if")
     assert "`swarmlab sim run --debug` has a debugger" in run(tmp_path, SIM, plugin=plugin)

@@ -117,7 +117,7 @@ def running(tmp_path, monkeypatch):
         files = {
             "version": "1",
             "pack/__init__.py": "",
-            "pack/helper.py": "import pack.deep",
+            "pack/helper.py": "import logging as l, pack.deep\nl.getLogger('mine').addHandler(l.FileHandler('shared'))",
             "pack/deep.py": "import atexit\nalive = [1]\natexit.register(alive.clear)",
             "pack/a.py": SCRIPT.format(setup, score),
             "pack/b.py": SCRIPT.format("os.mkdir('once')", "assert helper.pack.deep.alive"),
@@ -189,6 +189,20 @@ class Asking(Strategy):
         with pytest.raises(PluginError, match="swarmlab_score"):
             reload()
         assert Path("answered").exists()
+
+
+def test_only_the_log_handlers_of_replaced_code_are_removed(running):
+    setup = """
+import logging.handlers
+logging.basicConfig(filename="all", format="%(message)s")
+log = logging.getLogger("mine")
+atexit.register(log.error, V)
+log.addHandler(logging.handlers.MemoryHandler(9, 99, logging.FileHandler("own")))
+"""
+    with running(setup) as reload:
+        reload()
+    assert [Path(file).read_text().split() for file in ("own", "all")] == [["1", "2"]] * 2
+    assert Path("shared").read_text().split() == ["1", "2", "2"]  # b still uses the first import of the helper.
 
 
 def test_an_endless_exit_handler_is_interrupted(running):
