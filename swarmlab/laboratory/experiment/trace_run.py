@@ -151,19 +151,19 @@ class TraceRun:
         notes += list_move_notes(held_back)
         notes += prepared.notes
         notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player.last_task_change, cluster))
-        result = self._metrics.read_averages(self._log.sha256, done).with_metrics(self._read_metrics())
+        result = self._metrics.read_averages(self._log.sha256, done).with_metrics(self._read_metrics(done))
         result = self._metrics.finish(result, Period.AVERAGES, self._metrics.end).with_notes(before=notes)
         if batches := self._log.proofs.describe():
             result = result.with_notes(after=[Note(NoteCode.RUN, f"Batches: {batches}")])
         result = self._metrics.finish(replace(result, held_back=held_back), Period.STARTS, cluster.elapsed)
         return self._with_facts(result)
 
-    def _read_metrics(self) -> dict[str, float]:
+    def _read_metrics(self, done: float) -> dict[str, float]:
         """Return the metrics that `RunMetrics` does not collect."""
         trace, metrics = self._trace, dict[str, float]()
         if self._has_totals and (trace.job == NO_JOB).any():
             boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
-            times, is_cut = self._player.progress.times, bool(self._run.horizon)
+            times, is_cut = self._player.progress.times, bool(self._run.horizon) or done < 1
             metrics["unserved_time"] = unserved_share(trace, times, self._metrics.end, boot_time, is_cut=is_cut)
         metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
         for share in (50, 99):

@@ -144,13 +144,15 @@ def _list_rows(
     for workload, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
         columns = {metric: compute_means(report, metric) for metric in metrics}
         verdicts = {one.candidate: one.verdict for one in report.comparisons}
+        effects = [(one, effect) for one in report.all_comparisons for effect in one.effects]
+        bounded = {(getattr(one, side), effect.metric) for one, effect in effects for side in effect.lower_bounds}
         for arm, own in runs.items():
             times = {
                 name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in DECISION_TIMES
             }
             means = {metric: column[arm] for metric, column in columns.items() if arm in column}
             mean_times = {name: fmean(ms) for name, ms in times.items() if ms}
-            bounds = [metric for metric in means if any(run.is_lower_bound(metric) for run in own.values())]
+            bounds = [metric for metric in means if (arm, metric) in bounded]
             yield _PaperRow(workload, arm, verdicts.get(arm, ""), means, mean_times, bounds)
 
 

@@ -507,7 +507,9 @@ class Oracle:
         lost = whole = 0
         for task in self.tasks:
             wanted = 0 if task.job else min(max(self.end - task.arrival - grace, 0), task.lifetime)
+            if not (task.job or self.run.horizon or task.lifetime == NEVER):
+                wanted = task.lifetime
             whole += wanted
-            if self.run.horizon or NEVER in (task.lifetime, task.start):
+            if self.run.horizon or task.lifetime == NEVER:
                 lost += max(wanted - max(self.end - task.start, 0), 0)
         return {"unserved_time": ratio(lost, whole)}

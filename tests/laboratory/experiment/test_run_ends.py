@@ -200,6 +200,7 @@ def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, 
         ("0,60,1,1,", "makespan", "better"),
         ("0,1h,1,5,", "makespan", "inconclusive"),
         ("0,1h,1,9,", "makespan", "better"),
+        ("1,60,1,9,", "makespan", "better"),
         ("1,60,1,4,", "pending_p99", "better"),
     ],
 )

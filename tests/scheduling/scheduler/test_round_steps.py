@@ -238,6 +238,26 @@ def test_a_follower_keeps_its_turn_with_the_smaller_rival_of_a_global_service():
     )
 
 
+@pytest.mark.parametrize("service", ["web", ""])
+def test_without_shortcuts_the_backlog_takes_only_tasks_without_services(service):
+    web, backlog = a_service("web", cpus=9), Backlog()
+    tasks = [replace(task, service_id=service) for task in tasks_of(web, LEAST_BACKLOG)]
+    harness = SchedulerHarness([N1, web] if service else [N1], tasks, lead=False)
+    harness.host.real_time, pending = True, PendingTasks(harness.view.tasks())
+    for _ in range(2):
+        decide(harness, pending, backlog)
+    assert (backlog.keep(pending.tasks) is None) == bool(service)
+
+
+@pytest.mark.parametrize("spares_scorers", [True, False])
+def test_a_task_without_room_is_offered_if_a_scorer_would_miss_it(spares_scorers):
+    web, backlog = a_service("web", cpus=9), Backlog()
+    harness = SchedulerHarness([N1, web], tasks_of(web, 1))
+    backlog.add(PendingTasks(harness.view.tasks()).for_round().unassigned, harness.view)
+    shortcuts = harness.host.shortcuts._replace(spares_scorers=spares_scorers)
+    assert any(backlog.offer(shortcuts, lambda: harness.seen().table)) != spares_scorers
+
+
 @pytest.mark.parametrize("has_shortcuts", [True, False])
 def test_the_backlog_keeps_a_long_queue_until_its_service_is_gone(has_shortcuts):
     web, backlog = a_service("web", cpus=9), Backlog()

@@ -62,13 +62,13 @@ def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time:
     """Return `unserved_time`: the share of their time until `now` that tasks without a job lost by late starts.
 
     Such a task is not `unfinished` once it has started, however late. A wait for one boot and a minute is no loss. Nor
-    is any wait of a finite task, which runs to its end unless the run `is_cut`.
+    is any wait of a finite task, unless the run `is_cut`: it runs to its end, or is `unfinished`.
     """
     lifetime = np.where(trace.lifetime == ENDLESS, now, trace.lifetime) * (trace.job == NO_JOB)
     wanted = np.clip(now - trace.at - boot_time - api.MINUTE, 0, lifetime).astype(np.float64)
-    served = np.where(is_cut | (trace.lifetime == ENDLESS), now - times.starts, lifetime)
-    served[times.starts == NOT_STARTED] = 0
-    return float(np.maximum(wanted - served, 0).sum() / max(wanted.sum(), 1))
+    runs_on = (trace.lifetime != ENDLESS) & (not is_cut)
+    served = np.where(times.starts == NOT_STARTED, 0, now - times.starts)
+    return float(np.maximum(wanted - served, 0)[~runs_on].sum() / max(np.where(runs_on, lifetime, wanted).sum(), 1))
 
 
 def pending_share(tasks: Iterable[api.Task]) -> float:
