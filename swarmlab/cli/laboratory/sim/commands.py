@@ -89,7 +89,7 @@ def run(options: argparse.Namespace) -> int:
 
 def _prepare_debugging(options: argparse.Namespace) -> None:
     """Turn on --debug under a debugger, unless the user has set a limit, which only a plugin process can keep."""
-    from swarmlab.plugin.hosting.processes.debuggers import is_debugged
+    from swarmlab.plugin.hosting.debugger_search import is_debugged
     from swarmlab.plugin.hosting.processes.process_exit import close_files_at_exit
 
     limits = options.decision_timeout, options.run_timeout, options.memory_limit

@@ -1,24 +1,15 @@
-"""Finds a debugger, and keeps it out of plugin processes: its threads and connection would escape their limits."""
+"""Keeps a debugger out of plugin processes: its threads and connection would escape their limits."""
 
 import logging
 import multiprocessing
 import shlex
 import sys
-import traceback
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 
+from swarmlab.plugin.hosting.debugger_search import is_debugged
+
 _log = logging.getLogger(__name__)
-
-
-def is_debugged() -> bool:
-    """Return whether this process runs under pdb, or under pydevd, which is the debugger of VS Code and PyCharm."""
-    find_debugger = getattr(sys.modules.get("pydevd"), "get_global_debugger", lambda: None)
-    if find_debugger() is not None:  # Jupyter imports the module without using it.
-        return True
-    if "bdb" not in sys.modules:
-        return False
-    return any(frame.f_globals.get("__name__") == "bdb" for frame, _ in traceback.walk_stack(None))
 
 
 def without_debugger() -> AbstractContextManager[object]:

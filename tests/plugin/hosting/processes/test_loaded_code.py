@@ -2,7 +2,9 @@
 
 import gzip
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from copy import copy
 from pathlib import Path
 
 import pytest
@@ -170,7 +172,8 @@ def test_a_crash_in_the_dry_run_spares_the_running_code(running):
         reload()
 
 
-def test_a_strategy_outlives_a_crash_of_the_new_score_that_it_waits_for(running):
+@pytest.mark.parametrize(("fault", "why"), [("os._exit(1)", "code 1"), ("time.sleep(99)", "took too long")])
+def test_a_strategy_outlives_the_new_score_that_it_waits_for(running, fault, why):
     Path("asking.py").write_text("""
 from swarmlab.plugin import Moves, Strategy
 class Asking(Strategy):
@@ -184,9 +187,9 @@ class Asking(Strategy):
     def score(self, node):
         return 0
 """)
-    score = "if V == '2' and os.path.exists('asked'): os._exit(1)"
+    score = f"if V == '2' and os.path.exists('asked'): {fault}"
     with running("", score, "./asking.py") as reload:
-        with pytest.raises(PluginError, match="swarmlab_score"):
+        with pytest.raises(PluginError, match=why):
             reload()
         assert Path("answered").exists()
 
@@ -218,6 +221,16 @@ def test_the_old_code_returns_if_only_the_second_import_fails(running):
         with pytest.raises(PluginError, match="FileExistsError"):
             reload()
     assert Path("old").exists()
+
+
+def test_a_worker_thread_waits_for_the_exit_of_a_copy(tmp_path):
+    handler = f"atexit.register(lambda: time.sleep(1.2) or os.mkdir({str(tmp_path / 'done')!r}))"
+    (tmp_path / "a.py").write_text(f"import atexit, os, time\nfrom swarmlab.plugin import hookimpl\n{handler}{PLUGIN}")
+    process = copy(PluginProcess(time.monotonic_ns))
+    process.load_plugin(str(tmp_path / "a.py"))
+    with ThreadPoolExecutor() as pool:
+        pool.submit(process.close).result()
+    assert (tmp_path / "done").exists()
 
 
 def test_a_slow_library_does_not_fail_the_trial(running):
