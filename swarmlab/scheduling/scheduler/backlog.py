@@ -181,7 +181,7 @@ class Backlog:
 
     def _find_promising(self, first: int, table: BranchNodeTable) -> Iterator[int]:
         """Return the places of the entries from `first` on, without most of those that are too large for each node."""
-        if len(self._order) - first <= FEW_ENTRIES:
+        if len(self._order) <= FEW_ENTRIES:
             return iter(range(first, len(self._order)))
         fits = find_small_enough(np.array(self._cpus)[first:], np.array(self._memory)[first:], table)
         return iter(first + np.flatnonzero(fits))

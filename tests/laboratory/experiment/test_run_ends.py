@@ -14,9 +14,11 @@ from swarmlab.laboratory.experiment.meters import reason_recorder
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Interrupted, Run
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.traces import MachineEvent
+from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import hookimpl
 from swarmlab.scheduling.moves import MOVE_FROM
-from swarmlab.testing import a_service, a_task
+from swarmlab.testing import a_node, a_service, a_task
 
 HEAD = "arrival,lifetime,count,cpus,service"
 NODE = "1x4cpu/8GiB"
@@ -83,6 +85,34 @@ def test_a_replica_that_fits_nowhere_is_not_followed(table):
     assert simulate(a_run(table(HEAD, "0,9h,1,1,", "0,,2,9,huge"))).ends["starts"] == api.seconds(5)
 
 
+def test_a_global_task_that_fits_nowhere_hides_no_waiting_task(table):
+    trace = open_trace(table(HEAD, "0,,1,9,agent", "0,60,2,4,web") + " | machines:3x4cpu/8GiB")
+    agent = replace(
+        trace.kinds[0], rules=replace(a_service("agent").spec, replicated=None, global_=api.GlobalService())
+    )
+    events = tuple(MachineEvent(at=0, machine=machine, event="stop") for machine in (1, 2))
+    trace = replace(trace, kinds=(agent, trace.kinds[1]), events=events)
+    assert simulate(a_run("given", cluster=""), trace=trace).metrics["placed"] == 2
+
+
+def test_a_node_that_changes_while_it_is_down_loses_its_tasks_once():
+    down = replace(a_node("n1"), status=api.NodeStatus(state=api.NodeState.DOWN))
+    task = a_task("t", a_service("web"), node="n1", state=api.TaskState.RUNNING)
+    meter = TaskMeter(SimpleNamespace(events=SimpleNamespace(start=0)), 0)
+    changes = [api.Change(api.ChangeKind.UPDATED, down, old) for old in (a_node("n1"), down)]
+    meter.on_commit(SimpleNamespace(changes=changes, view=SimpleNamespace(tasks_on=lambda _: [task])))
+    assert meter.restarts == 1
+
+
+def test_moves_do_not_extend_the_averages(table):
+    trace = open_trace(table(HEAD, "0,,4,1,web", "0,1h,1,0.1,", "0,,2,3,", "1,,1,7,") + " | machines:2x8cpu/8GiB")
+    trace, clusters = replace(trace, events=(MachineEvent(at=api.seconds(9), machine=1, event="start"),)), []
+    run = a_run("given", cluster="", strategy="rebalance", parameters={"rebalancer.return-wait": "5m"})
+    result = simulate(run, trace=trace, watch=lambda cluster, _: clusters.append(cluster))
+    assert clusters[0].moves
+    assert (result.ends["averages"], result.metrics["moves"]) == (api.seconds(14), 0)
+
+
 def test_the_new_task_of_a_move_is_not_unplaced():
     web = a_service("web")
     task = replace(a_task("t", web), annotations=api.Annotations(labels={MOVE_FROM: "old"}))
@@ -126,7 +156,7 @@ def test_a_paper_and_an_evaluation_mark_a_lower_bound(table, tmp_path):
 
 
 def test_a_backlog_shows_progress_and_can_be_interrupted(table):
-    run, shares = a_run(table(HEAD, "0,60,16,1,")), []
+    run, shares = a_run(table(HEAD, "0,60,16,1,"), cluster=f"{NODE}@idle_watts=1"), []
     simulate(run, progress=shares.append)
     assert shares == sorted(shares)
     assert {0.4375, 0.625, 0.8125, 1.0} <= set(shares)
@@ -140,6 +170,7 @@ def test_a_backlog_shows_progress_and_can_be_interrupted(table):
     result = caught.value.outcome
     assert (result.done, result.metrics["unplaced"], result.lower_bounds) == (0.625, 0.5, ("makespan_seconds",))
     assert len(result.ends) == 3
+    assert result.metrics["unserved_time"] > 0
 
 
 @pytest.mark.parametrize(
@@ -201,6 +232,7 @@ def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, 
         ("0,1h,1,5,", "makespan", "inconclusive"),
         ("0,1h,1,9,", "makespan", "better"),
         ("1,60,1,9,", "makespan", "better"),
+        ("1h,,1,5,", "makespan", "better"),
         ("1,60,1,4,", "pending_p99", "better"),
     ],
 )
