@@ -12,7 +12,7 @@ import pytest
 from swarmlab.api import SECOND, PluginError, UnknownPlugin
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.plugin import FaultPolicy, Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.processes.plugin_process import CallLimits, PluginProcess
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
@@ -236,3 +236,23 @@ def test_a_worker_thread_waits_for_the_exit_of_a_copy(tmp_path):
 def test_a_slow_library_does_not_fail_the_trial(running):
     with running("if not hasattr(time, 'is_warm'): time.is_warm = time.sleep(2.2)") as reload:
         assert reload() == ("a",)
+
+
+def test_a_trial_does_not_import_a_strategy_that_is_not_reloaded(tmp_path):
+    once = f"import os\nos.mkdir({str(tmp_path / 'once')!r})\nfrom swarmlab.plugin import Strategy\n"
+    (tmp_path / "a.py").write_text(once + STRATEGY)
+    with closing(PluginProcess(time.monotonic_ns)) as process:
+        cls, _ = process.load_strategy(str(tmp_path / "a.py"))
+        process.begin_trial()
+        try:
+            assert cls().name == "mine"
+        finally:
+            process.end_trial()
+
+
+def test_a_shortened_exit_does_not_repeat_the_warning(tmp_path, caplog):
+    endless = "import atexit, time\natexit.register(time.sleep, 99)\nfrom swarmlab.plugin import hookimpl\n"
+    (tmp_path / "a.py").write_text(endless + PLUGIN)
+    with closing(PluginProcess(time.monotonic_ns, limits=CallLimits(exit_seconds=0.2))) as process:
+        process.load_plugin(str(tmp_path / "a.py"))
+    assert (process.has_hung_at_exit, caplog.text) == (True, "")
