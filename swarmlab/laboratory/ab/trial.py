@@ -57,6 +57,7 @@ from swarmlab.laboratory.traces.notes import (
     NoteCode,
     to_notes,
 )
+from swarmlab.laboratory.traces.sources import split_workload
 
 _FAR_OFF = "the replay is far from the log"
 
@@ -102,7 +103,7 @@ class Trial:
         self._stateful: tuple[str, ...] = ()
 
     def run(self, backend: Backend[RunResult], progress: Callable[[float], None] | None = None) -> TrialReport:
-        """Run seeds until all verdicts are clear, or all seeds are done. After Ctrl-C, return a partial report.
+        """Run seeds until all verdicts are final, or all seeds are done. After Ctrl-C, return a partial report.
 
         Args:
             backend: Executes the runs.
@@ -169,15 +170,28 @@ class Trial:
         """Return whether more seeds are of no use. An arm without any result until now will not get one.
 
         "Same" is final only if the arms cannot differ: the seeds so far may lack the rare situation in which they do.
-        A verdict by the price rests on such a "same".
+        "Better" rests on such a "same" of the guardrails, and a verdict by the price on one of the aim.
         """
-        if comparison.verdict in (BETTER, WORSE) and comparison.basis != BY_PRICE:
+        is_clear = comparison.verdict == WORSE or (comparison.verdict == BETTER and self._has_equal_seeds(comparison))
+        if is_clear and comparison.basis != BY_PRICE:
             return True
         if comparison.lost_effects:
             return False  # It may act at a later seed.
         if comparison.basis == UNJUDGED or (comparison.verdict == SAME and comparison.cannot_differ):
             return True
         return not comparison.seeds or bool(self._chance(comparison.baseline, comparison.candidate))
+
+    def _has_equal_seeds(self, comparison: Comparison) -> bool:
+        """Return whether all seeds have the same input, and their other ties have changed no metric of either arm."""
+        if self.plan.has_intervals:
+            return False
+        for arm in comparison.baseline, comparison.candidate:
+            first, *others = self.outcomes(arm).values()
+            if len(split_workload(first.run.workload)) > 1 or "|" in first.run.cluster:
+                return False  # A generator or a transform may draw a rare event, such as a node failure.
+            if any(_comparable_metrics(run) != _comparable_metrics(first) for run in others):
+                return False
+        return True
 
     def _explain_equality(self, candidate: Arm, runs: RunPairs) -> str:
         """Return why a candidate that has made the baseline's decisions must do so at every seed; or nothing."""

@@ -37,7 +37,7 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     seeds: int = 30
     first_seed: int = 1
     rules: ComparisonRules = ComparisonRules()
-    #: Stop as soon as each candidate is better or worse.
+    #: Stop as soon as each candidate is worse, or further seeds cannot differ.
     early: bool = True
     #: Each seed runs the next part of the workload, of this length in whole seconds; 0: all of it.
     window: api.Duration = api.Duration(0)

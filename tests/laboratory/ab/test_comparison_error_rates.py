@@ -1,6 +1,6 @@
 """Error rate and detection rate of complete comparisons, including interim analyses."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from statistics import fmean
 
@@ -16,7 +16,7 @@ from swarmlab.laboratory.experiment import trace_run
 from swarmlab.laboratory.experiment.execution.backends import JobResult, RunJob
 from swarmlab.laboratory.experiment.meters import run_metrics
 from swarmlab.laboratory.experiment.meters.measures import parse_measures
-from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run
+from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run, RunResult
 
 #: The more metrics are judged, the more chances a false alarm has, and the wider are the intervals.
 ALL_JUDGED = ComparisonRules(measures=parse_measures(METRICS))
@@ -152,3 +152,52 @@ def test_harm_at_one_seed_in_ten_passes_only_if_no_seed_shows_it(harm: float, no
     passed = [one for one in firsts if Trial(a_plan(first_seed=one)).run(backend).verdict in ("same", "better")]
     print("passed, of 400:", len(passed))
     assert not [first for first in passed if any(map(is_harmed, range(first, first + 30)))]
+
+
+class RareHarmBackend(SyntheticBackend):
+    """The candidate halves the imbalance, and leaves a fifth of the tasks unplaced at some seeds."""
+
+    def __init__(self, is_harmed: Callable[[int], bool], noise: float = 0.02) -> None:
+        super().__init__(noise=noise)
+        self._is_harmed = is_harmed
+
+    def _result(self, job: RunJob) -> JobResult:
+        is_new, seed = job.arm == "new", job.run.seed
+        metrics = {
+            "imbalance_cpu": Random(f"{job.arm} {seed}").gauss(0.2 if is_new else 0.4, self.noise),
+            "unplaced": 0.2 if is_new and self._is_harmed(seed) else 0.0,
+        }
+        return RunResult(run=job.run, metrics=metrics, log_sha256=job.arm)
+
+
+@pytest.mark.long
+def test_a_gain_seldom_hides_harm_at_one_seed_in_ten() -> None:
+    backend = RareHarmBackend(lambda seed: Random(seed).random() < 0.1)
+    verdicts = [Trial(a_plan(first_seed=30 * number)).run(backend).verdict for number in range(2000)]
+    print("better, of 2,000:", verdicts.count("better"))
+    assert 0 < verdicts.count("better") <= 120
+
+
+def test_a_gain_waits_for_the_last_seed_and_a_loss_does_not() -> None:
+    harms = (), (30,), range(31)
+    reports = [Trial(a_plan()).run(RareHarmBackend(seeds.__contains__)) for seeds in harms]
+    assert [(one.verdict, one.seeds) for one in reports] == [("better", 30), ("inconclusive", 30), ("worse", 10)]
+
+
+@pytest.mark.parametrize(
+    ("workload", "cluster", "noise", "seeds"),
+    [
+        ("day.csv", "1x4cpu/8GiB+1x2cpu/4GiB", 0, 10),
+        ("day.csv", "", 0.01, 30),
+        ("day.csv | failures", "", 0, 30),
+        ("day.csv + poisson", "", 0, 30),
+        ("day.csv", "nodes.csv | failures", 0, 30),
+        ("poisson", "", 0, 30),
+    ],
+)
+def test_a_gain_stops_early_only_if_the_seeds_repeat_one_run(workload, cluster, noise, seeds) -> None:
+    arms = Arm(name="old", strategy="binpack"), Arm(name="new", strategy="spread")
+    setting = Run(workload=workload, cluster=cluster, strategy="")
+    plan = TrialPlan(arms=arms, setting=setting, same_tasks="day.csv" in workload)
+    report = Trial(plan).run(RareHarmBackend(lambda _: False, noise))
+    assert (report.verdict, report.seeds) == ("better", seeds)
