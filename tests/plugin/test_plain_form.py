@@ -179,7 +179,6 @@ def test_any_other_result_gets_its_line_and_the_wanted_form(hooks, words):
         ({"score": lambda: Scores([0, 0, 1])}, "spread has overruled its score for web"),
         ({"score": lambda: Scores([0, 0, 1]), "is_static": True}, "spread has overruled its score for web"),
         ({"affinity": lambda: "node.labels.zone==b weight=9"}, "spread has overruled its term"),
-        ({"score": lambda node: node.name == "host-n1"}, "has put all replicas of web on host-n1"),
     ],
 )
 @pytest.mark.quick

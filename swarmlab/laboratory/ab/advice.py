@@ -12,6 +12,8 @@ from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport, lacks_failures
+from swarmlab.laboratory.ab.verdict_rule import TRADE_OFF
+from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
 from swarmlab.plugin import Catalog
@@ -67,8 +69,8 @@ def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iter
     # The code of another version may have other objectives.
     optimal = {name: arm for name, arm in arms.items() if arm.strategy == "optimal" and not arm.ref}
     used = {name: arm.parameters.get("objective", "balance") for name, arm in optimal.items()}
-    sides = [("--candidate-set", comparison.candidate, comparison.verdict == WORSE)]
-    sides += [("--baseline-set", one.baseline, one.verdict == BETTER) for one in comparison.by_baseline]
+    sides = [("--candidate-set", comparison.candidate, _has_load_verdict(comparison, WORSE))]
+    sides += [("--baseline-set", one.baseline, _has_load_verdict(one, BETTER)) for one in comparison.by_baseline]
     for flag, name, has_lost in sides:
         if not judged or name not in used:
             continue
@@ -78,7 +80,16 @@ def _suggest_objectives(comparison: Comparison, arms: Mapping[str, Arm]) -> Iter
             subject = GENERAL_AIMS[judged[0]].words if judged[0] in GENERAL_AIMS else judged[0]
             yield f"{start}; for {subject}, use {flag} objective={serving[0]}."
         elif has_lost and used[name] == "balance" and "load" in set(serving) - set(used.values()):
-            yield f"{start}, which spreads replicas first; for an even load alone, use {flag} objective=load."
+            cost = "at the risk that one node failure stops a whole service"
+            yield f"{start}, which spreads replicas first; for an even load alone, {cost}, use {flag} objective=load."
+
+
+def _has_load_verdict(comparison: Comparison, verdict: str) -> bool:
+    """Return whether this is the verdict, or would be without a trade-off against availability."""
+    if comparison.basis != TRADE_OFF:
+        return comparison.verdict == verdict
+    verdicts = {effect.verdict for effect in comparison.judged if effect.metric != EXPOSED_NODE}
+    return verdicts & {BETTER, WORSE} == {verdict}
 
 
 def _describe_standstill(arm: Arm, runs: Sequence[RunResult], *, is_untested: bool = False) -> str:

@@ -10,6 +10,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
     DENSITY,
     EXCESS,
+    EXPOSED_NODE,
     LOST_WORK,
     expand_metric,
     has_jobs,
@@ -40,6 +41,7 @@ GENERAL_AIMS = {
             ("imbalance_measured_cpu", "imbalance_measured_memory", "headroom_measured_*"),
             ("imbalance_*",),
             (DENSITY, "imbalance_tasks"),
+            (EXPOSED_NODE,),  # Only more work outweighs a loss in it.
         ),
     ),
     "pack": _GeneralAim("dense packing", (LOST_WORK, ("node_hours",), ("packing",), ("nodes_used",))),

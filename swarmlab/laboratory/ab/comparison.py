@@ -38,6 +38,7 @@ from swarmlab.laboratory.ab.verdict_rule import (
 )
 from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
+    AVAILABILITY,
     ESTIMATES,
     UNDONE_WORK,
     Measure,
@@ -209,6 +210,11 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         ]
 
     @property
+    def availability_costs(self) -> list[MetricChange]:
+        """The proven losses of availability, whether they affect the verdict or not."""
+        return [one for one in self.effects if one.metric in AVAILABILITY and one.verdict == WORSE and not one.is_own]
+
+    @property
     def others(self) -> list[MetricChange]:
         """The metrics that do not."""
         return [effect for effect in self.effects if not effect.counts]
@@ -287,7 +293,8 @@ class _MetricRoles:
                     self._coarse.update(one for one in _flatten([levels]) if metric_info(one).kind in SHARES_OF_AIMS)
             harms, prices = list_harms(has_jobs=has_jobs(first)), PRICES
             # A further measure must not turn the same useful moves into a loss.
-            self.side_effects = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
+            general = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
+            self.side_effects = [name for name in general if name not in AVAILABILITY]
         aim_levels += [[[name]] for name in hidden_prices(_flatten(aim_levels), pairs)]
         self.wanted = [*aim_levels, *harms]
         #: {metric: as `MetricChange.role`}
@@ -385,7 +392,8 @@ def compare_arms(
     others = [measure for measure in measures if measure.name not in can_decide]
     for family in (
         [measure for measure in measures if measure.name in can_decide],
-        [measure for measure in others if measure.name not in ESTIMATES],
+        [measure for measure in others if measure.name not in (*ESTIMATES, *AVAILABILITY)],
+        [measure for measure in others if measure.name in AVAILABILITY],  # They must not widen those of side effects.
         [measure for measure in others if measure.name in ESTIMATES],  # Only some outputs have these.
     ):
         effects += measure_changes(pairs, family, seen, planned, error, rules.floor)

@@ -15,6 +15,7 @@ from swarmlab.laboratory.ab.metric_changes import (
 )
 from swarmlab.laboratory.experiment.meters.measures import (
     EXCESS,
+    EXPOSED_NODE,
     LOST_WORK,
     UNDONE_FLOOR,
     UNDONE_WORK,
@@ -112,10 +113,15 @@ def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:
     ruling = _combine(effects)
     if _with_verdict(effects, BETTER):
         fears: list[MetricChange] = []
+        exposure = [effect for effect in effects if effect.metric == EXPOSED_NODE]
         for level in levels:
             gains, losses = _with_verdict(level, BETTER), _with_verdict(level, WORSE)
+            # An even load does not make up for services that one failure would stop.
+            peers = [] if any(gain.metric in LOST_WORK for gain in gains) else exposure
+            if _with_verdict(peers, WORSE):
+                break
             # Such a loss would make it a trade-off, once it is certain.
-            fears += [effect for effect in level if effect.may_be_worse and -effect.gain >= effect.floor]
+            fears += [effect for effect in (*level, *peers) if effect.may_be_worse and -effect.gain >= effect.floor]
             if gains and not losses:
                 return _combine([one for one in effects if one.verdict in (BETTER, SAME) or one in fears])
             if losses and not gains:

@@ -17,6 +17,7 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, mark_bou
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
+from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
@@ -140,7 +141,7 @@ def _describe_sample(report: TrialReport) -> str:
     if not plan.has_intervals:
         return text
     is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count)
-    return f"{text}, {'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} % confidence intervals"
+    return f"{text}, {'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} % simultaneous confidence intervals"
 
 
 def _write_headline(report: TrialReport) -> list[str]:
@@ -217,20 +218,31 @@ def _shows(effect: MetricChange, objective: str) -> bool:
 
 
 def choose_table_metrics(comparisons: Sequence[Comparison]) -> list[str]:
-    """Return the metrics of the objectives, then the guardrail metrics that differ, and the moves."""
+    """Return the metrics of the objectives, then the guardrail metrics that differ, lost availability, and moves."""
     effects = [effect for one in comparisons for effect in one.effects]
     gated = {figure.effect.metric for one in comparisons for figure in one.gate_figures}
     judged = [effect for one in comparisons for effect in one.judged if not one.gates or effect.metric in one.undone]
     named = {name for one in comparisons if one.aim and one.aim.source == "named" for name in one.aim.names}
-    objectives = [
-        one
-        for one in judged
-        if one.role == "aim" and (one.baseline or one.candidate or one.is_own or one.metric in named)
-    ]
+    objectives = []
+    for comparison in comparisons:
+        for one in comparison.effects:
+            # Exposure is seldom exactly 0, since replicas start one after another.
+            has_value = (one.baseline or one.candidate) and (one.metric != EXPOSED_NODE or one.verdict != SAME)
+            is_informative = one in judged and (has_value or one.is_own or one.metric in named)
+            if one.role == "aim" and (is_informative or (_is_significant(one) and not comparison.gates)):
+                objectives.append(one)
     objectives.sort(key=lambda effect: not effect.is_own)
     guardrails = [effect for effect in judged if effect.verdict != SAME]
+    costs = [cost for one in comparisons for cost in one.availability_costs[:1]]
     others = [one for one in effects if one.is_own or (one.metric == "moves" and (one.baseline or one.candidate))]
-    return [*dict.fromkeys(one.metric for one in (*objectives, *guardrails, *others) if one.metric not in gated)]
+    shown = (*objectives, *guardrails, *costs, *others)
+    return [*dict.fromkeys(one.metric for one in shown if one.metric not in gated)]
+
+
+def _is_significant(effect: MetricChange) -> bool:
+    is_higher = effect.low is not None and effect.low > 0.0
+    is_lower = effect.high is not None and effect.high < 0.0
+    return is_higher or is_lower or effect.verdict in (BETTER, WORSE)
 
 
 def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Iterator[ResultRow]:

@@ -35,6 +35,14 @@ def find_unusable_nodes(view: SchedulerView) -> frozenset[api.NodeId]:
     return frozenset(compress(table.ids, _find_refused(standalone, table, refused)))
 
 
+def find_usable_nodes(group: Group, table: BranchNodeTable) -> Flags:
+    """Return the nodes that a group's constraints, selectors and tolerations allow, whether they are ready or not."""
+    allowed = suitable_nodes(group, table)
+    if pod := filter_of(group, table.base):
+        return allowed & unmasked([each.mask for each in pod.refusals(table) if each.kind == "node"], len(table))
+    return allowed
+
+
 def to_usable_flags(ids: Sequence[api.NodeId], unusable: Collection[api.NodeId]) -> Flags:
     """Return for each node whether it is not among the unusable ones."""
     if not unusable:
@@ -49,12 +57,10 @@ def _is_workload(service: api.Service) -> bool:
 def _find_refused(groups: Iterable[Group], table: BranchNodeTable, refused: Flags) -> Flags:
     """Return those of the `refused` nodes that none of the groups may use either."""
     for group in groups:
-        allowed = suitable_nodes(group, table)
-        if pod := filter_of(group, table.base):
-            if is_system_component(pod.rules.namespace):
-                continue
-            allowed = allowed & unmasked([each.mask for each in pod.refusals(table) if each.kind == "node"], len(table))
-        refused = refused & ~allowed
+        pod = filter_of(group, table.base)
+        if pod and is_system_component(pod.rules.namespace):
+            continue
+        refused = refused & ~find_usable_nodes(group, table)
         if not refused.any():
             break
     return refused

@@ -33,6 +33,7 @@ class Attempt:
     gone: float = NEVER
     has_failed: bool = False
     is_preempted: bool = False
+    is_surplus: bool = False
 
     def waits(self, at):
         return self.created <= at < min(self.placed, self.unwanted, self.gone)
@@ -47,6 +48,8 @@ class History:
         self.states = {api.node_name(node): [(0, _to_state(node))] for node in cluster.view.nodes()}
         #: The times at which moves were completed.
         self.moves = []
+        #: (time, service, the replicas that it wants from then on)
+        self.scales = []
         cluster.subscribe(self._on_commit)
         log = cluster.on_record
 
@@ -63,6 +66,9 @@ class History:
             task = change.object
             if isinstance(task, api.Node):
                 self.states[api.node_name(task)].append((now, _to_state(task)))
+            if isinstance(task, api.Service):
+                replicas = 0 if change.kind is api.ChangeKind.REMOVED else task.spec.replicated.replicas
+                self.scales.append((now, task.spec.annotations.name, replicas))
             if not isinstance(task, api.Task):
                 continue
             if task.id not in self.attempts:
@@ -75,6 +81,7 @@ class History:
                 attempt.started = min(attempt.started, now)
             if task.desired_state > api.TaskState.COMPLETE:
                 attempt.unwanted = min(attempt.unwanted, now)
+                attempt.is_surplus |= attempt.unwanted == now and task.desired_state is api.TaskState.REMOVE
             if state > api.TaskState.RUNNING or change.kind is api.ChangeKind.REMOVED:
                 attempt.gone = min(attempt.gone, now)
             attempt.has_failed |= state is api.TaskState.FAILED
@@ -268,9 +275,12 @@ class Oracle:
         """Return all metrics. Time averages are the means at these times."""
         first = min(one.placed for one in self.attempts)
         warm = [at for at in sample_times if at >= self.run.warmup]
-        samples = [self._measure_load(at) for at in [at for at in warm if at >= first] or warm]
+        times = [at for at in warm if at >= first] or warm
+        samples = [self._measure_load(at) for at in times]
         metrics = {name: fmean(sample[name] for sample in samples) for name in samples[0]}
         metrics |= self._measure_latency() | self._measure_undone_work() | self._measure_jobs()
+        if any(at <= times[-1] for at, _, _ in self.history.scales):
+            metrics |= self._measure_availability(times)
         if self.trace.usage:
             metrics |= self._measure_overload()
         if "idle_watts" in self.trace.machines[0].labels:
@@ -326,6 +336,34 @@ class Oracle:
         found["packing"] = max(packings)
         if len(set(self.nodes.values())) > 1:
             found["imbalance_density"] = min(densities, default=found["imbalance_tasks"])
+        return found
+
+    def _list_replicated(self, at):
+        wanted = {service: replicas for since, service, replicas in self.history.scales if since <= at}
+        return [service for service, replicas in wanted.items() if replicas > 1]
+
+    def _measure_availability(self, times):
+        """Let each node and each zone fail in turn, and see which services it stops."""
+        spans = []
+        for one in self.attempts:
+            if one.slot and one.started != NEVER:
+                downs = [at for at, state in self.history.states[one.node] if state == "down" and at >= one.started]
+                spans.append((one, min(one.unwanted, one.gone, *downs)))
+
+        def find_nodes(service, at):
+            return {one.node for one, end in spans if one.kind == service and one.started <= at < end}
+
+        def find_share(failures, at):
+            homes = [find_nodes(service, at) for service in self._list_replicated(at)]
+            return ratio(sum(any(nodes <= failed for failed in failures) for nodes in homes if nodes), len(homes))
+
+        found = {"exposed_node": fmean(find_share([{node} for node in self.nodes], at) for at in times)}
+        zones = group(self.trace.machines, lambda machine: machine.labels.get("zone"))
+        if len(zones.keys() - {None}) > 1:
+            failures = [{machine.name for machine in zone} for zone in zones.values()]
+            found["exposed_zone"] = fmean(find_share(failures, at) for at in times)
+        losses = {(one.kind, end) for one, end in spans if self.run.warmup <= end <= self.end and not one.is_surplus}
+        found["outages"] = sum(kind in self._list_replicated(at) and not find_nodes(kind, at) for kind, at in losses)
         return found
 
     def _measure_latency(self):

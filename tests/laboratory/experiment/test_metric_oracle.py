@@ -59,7 +59,9 @@ def draw_run(seed):
     labels = {"idle_watts": "100", "off_watts": "5", "price": "2", "boot_time": "40s"} if plugins else {}
     machines, events = [], []
     for number in range(8 if is_large else rng.randint(2, 6)):
-        machines.append(TraceMachine(name=f"m{number}", resources=draw_size(rng, [4, 8], [8, 16]), labels=labels))
+        zone = {"zone": f"z{number % (seed % 4)}"} if seed % 4 and number < 4 else {}
+        size = draw_size(rng, [4, 8], [8, 16])
+        machines.append(TraceMachine(name=f"m{number}", resources=size, labels=labels | zone))
         if number and rng.random() < 0.3:
             events.append(MachineEvent(at=rng.randrange(SPAN), machine=number, event="stop"))
             if downtime := rng.choice([0, 8, 60, 200]):
@@ -122,5 +124,6 @@ def test_each_metric_of_the_catalog_has_an_oracle_or_a_reason():
 def test_the_seeds_reach_what_they_should():
     results = [play(seed)[0] for seed in range(40)]
     assert max(results[-1].series["waiting"]) > 1000
-    for name in ("moves", "restarts", "preemptions", "unplaced", "rejected", "overloaded_time", "boots"):
+    names = ("moves", "restarts", "preemptions", "unplaced", "rejected", "overloaded_time", "boots")
+    for name in (*names, *measures.AVAILABILITY):
         assert any(result.metrics.get(name) for result in results), name

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed
-from swarmlab.laboratory.experiment.meters.measures import Period, is_reserved, metric_info
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved, metric_info
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -174,6 +174,8 @@ class CustomMetrics(Meter):
         hosts |= {name: host for name, host in own.items() if name in stateful or not self._copies}
         for name, host in hosts.items():
             result = self._with_metric(result, name, host)
+        for name in (copied.keys() - hosts.keys()) & set(AVAILABILITY):
+            result = result.without_metric(name)  # The built-in one is no substitute for the value that this arm lacks.
         result = self._with_notes(result)
         if result.reasons is not None and self._copies:
             unequal, unobserved = {}, []

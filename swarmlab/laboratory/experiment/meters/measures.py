@@ -19,6 +19,9 @@ ESTIMATES = ("compaction", "inflation")
 DENSITY = "imbalance_density"
 #: The number of tasks that violate a hard rule. Only runs with hard affinity have it.
 VIOLATIONS = "hard_violations"
+#: Metrics of `AvailabilityMeter`. Only runs with services have them.
+EXPOSED_NODE, EXPOSED_ZONE, OUTAGES = "exposed_node", "exposed_zone", "outages"
+AVAILABILITY = (EXPOSED_NODE, EXPOSED_ZONE, OUTAGES)
 MAKESPAN = "makespan_seconds"
 #: Metrics that are neither better nor worse if they are higher.
 NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
@@ -155,6 +158,9 @@ _METRICS: Mapping[str, MetricInfo] = {
     "packing": MetricInfo("higher", 0.005, "packing density", " %", 100),
     "imbalance": MetricInfo("lower", 0.005, "{} imbalance", " %", 100),
     "headroom": MetricInfo("higher", 0.005, "{} headroom", " %", 100),
+    EXPOSED_NODE: MetricInfo("lower", 0.02, "node failure exposure", " %", 100),
+    EXPOSED_ZONE: MetricInfo("lower", 0.02, "zone failure exposure", " %", 100),
+    OUTAGES: MetricInfo("lower", 0.5, "service outage count"),
     "broken_affinity": MetricInfo("lower", 0.005, "affinity violation rate", " %", 100),
     "peak": MetricInfo("lower", 0.01, "peak {} load", " times the mean"),
     "fairness": MetricInfo("higher", 0.005, "{} fairness index"),
@@ -189,6 +195,8 @@ _PARTS = {
 def metric_info(metric: str, own: str | None = None) -> MetricInfo:
     """Return what is known about a metric. `own` is the direction of a custom metric, whose name means nothing."""
     kind, _, rest = metric.partition("_")
+    if kind == OUTAGES:
+        kind = metric  # It has no variants, so a longer name is that of a plugin.
     ordered = [name for name, info in _METRICS.items() if info.floor is not None]
     order = next((ordered.index(name) for name in (metric, kind) if name in ordered), len(ordered))
     if own is not None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.laboratory.experiment.meters.measures import Period, is_reserved
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunResult
@@ -46,6 +46,9 @@ class PluginMeter(Meter):
                 raise api.PluginError(plugin, "swarmlab_metrics", f"gave {name}, which exists; wanted another name")
             given |= own
             taken.update(() if plugin == _POWER else own)
+        for name in given.keys() & AVAILABILITY:
+            result = result.without_metric(name)
+            result = replace(result, series={key: values for key, values in result.series.items() if key != name})
         if result.reasons is not None:
             added = tuple(name for name in given if name not in result.metrics)
             hooks = tuple(host.plugin_notes.list_effective())

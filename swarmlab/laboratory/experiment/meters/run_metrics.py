@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.meters.availability_meter import AvailabilityMeter
 from swarmlab.laboratory.experiment.meters.custom_metrics import CustomMetrics
 from swarmlab.laboratory.experiment.meters.load_series import LoadSeries, ReadLoad, TypicalTasks
 from swarmlab.laboratory.experiment.meters.measures import DENSITY, ESTIMATES, Period, metric_info
@@ -100,7 +101,12 @@ class RunMetrics:
         self._host.evaluator.paused = not every_plan
         self.tasks = TaskMeter(cluster, run.warmup)
         #: Within a period, they finish in this order. The last one is that of the custom metrics.
-        self._meters: list[Meter] = [self.tasks, ViolationMeter(cluster), CustomMetrics(cluster, self.tasks)]
+        self._meters: list[Meter] = [
+            self.tasks,
+            ViolationMeter(cluster),
+            AvailabilityMeter(cluster, run.warmup),
+            CustomMetrics(cluster, self.tasks),
+        ]
         if run.regret:
             self._meters.insert(-1, RegretMeter(cluster, end, every_plan=every_plan))
         if run.reasons:

@@ -1,0 +1,138 @@
+"""Measures how many services one failure would stop, and how often a whole service did stop."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import compress
+
+from swarmlab import api
+from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.formats.kubernetes.rules import HOSTNAME, ZONE, pod_rules, to_label_name
+from swarmlab.formats.kubernetes.store_labels import is_node_bound
+from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE, EXPOSED_ZONE, OUTAGES
+from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.plugin import AFFINITY_LABEL, OWN, parse_term
+from swarmlab.scheduling.facts.constraint import NODE_LABELS
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.scheduler.columns.demand import group_of_service
+from swarmlab.scheduling.scheduler.usable_nodes import find_usable_nodes
+from swarmlab.scheduling.scheduler.view import SchedulerView
+
+#: On Kubernetes, a failed node is DISCONNECTED.
+_FAILED = (api.NodeState.DOWN, api.NodeState.DISCONNECTED)
+_NODE_KEYS = frozenset({"node.id", "node.hostname", NODE_LABELS + to_label_name(HOSTNAME)})
+#: {metric: the topology keys whose domains fail as a whole}
+_KEYS = {EXPOSED_NODE: _NODE_KEYS, EXPOSED_ZONE: _NODE_KEYS | {f"{NODE_LABELS}zone"}}
+
+
+class AvailabilityMeter(Meter):
+    """Follows the running replicas of each service. It does nothing until a service exists."""
+
+    def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
+        self._cluster, self._warmup = cluster, warmup
+        self._has_services = False
+        self._running = defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]](dict)
+        self._outages = 0
+        #: {metric: {node: its failure domain}}; empty after a change of a node.
+        self._domains: dict[str, dict[api.NodeId, str]] = {}
+        #: {service: the metrics in which it is exposed}, for those that have not changed since the last sample.
+        self._exposures: dict[api.ServiceId, list[str]] = {}
+        self._shares: dict[str, float] = {}
+
+    def on_commit(self, event: Committed) -> None:
+        view = event.view
+        self._has_services = self._has_services or view.count(api.Service) > 0
+        if not self._has_services:
+            return
+        tasks: list[api.Task] = []
+        for change in event.changes:
+            changed = change.object
+            if type(changed) is api.Task:
+                tasks.append(changed)
+            elif type(changed) is api.Service:
+                self._exposures.pop(changed.id, None)
+            elif type(changed) is api.Node:
+                self._domains, self._exposures = {}, {}
+                tasks += view.tasks_on(changed.id)
+        interrupted = self._update_running(tasks, view)
+        if self._cluster.elapsed >= self._warmup:
+            self._outages += sum(not self._running[one] and _is_replicated(view.service(one)) for one in interrupted)
+
+    def _update_running(self, tasks: list[api.Task], view: Snapshot) -> set[api.ServiceId]:
+        """Return the services that have lost a running replica, except by scaling down."""
+        interrupted = set()
+        for task in tasks:
+            running = self._running[task.service_id]
+            self._exposures.pop(task.service_id, None)
+            if _is_running(task, view):
+                running[task.id] = task.node_id
+            elif running.pop(task.id, None) and task.desired_state is not api.TaskState.REMOVE:
+                interrupted.add(task.service_id)
+        return interrupted
+
+    def sample(self, view: SchedulerView | None) -> dict[str, float]:
+        if view is None or not self._has_services:
+            return self._shares
+        self._domains = self._domains or _read_domains(view.snapshot)
+        services = list(filter(_is_replicated, view.snapshot.services()))
+        exposures = []
+        for service in services:
+            if service.id not in self._exposures:
+                self._exposures[service.id] = [name for name in self._domains if self._is_exposed(service, name, view)]
+            exposures += self._exposures[service.id]
+        self._shares = {name: exposures.count(name) / max(len(services), 1) for name in self._domains}
+        return self._shares
+
+    def _is_exposed(self, service: api.Service, metric: str, view: SchedulerView) -> bool:
+        domains = self._domains[metric]
+        used = {domains[node] for node in self._running[service.id].values()}
+        if len(used) != 1 or not _KEYS[metric].isdisjoint(_list_self_affinity(service)):
+            return False
+        usable = find_usable_nodes(group_of_service(service, 1), view.table)
+        return bool(usable.all()) or any(domains[node] not in used for node in compress(view.table.ids, usable))
+
+    def mark_end(self) -> None:
+        self._ended_outages = self._outages
+
+    def finish(self, result: RunResult) -> RunResult:
+        return result.with_metrics({OUTAGES: self._ended_outages}) if EXPOSED_NODE in result.metrics else result
+
+
+def _is_replicated(service: api.Service | None) -> bool:
+    mode = service.spec.replicated if service else None
+    return mode is not None and mode.replicas > 1 and not is_node_bound(service)
+
+
+def _is_running(task: api.Task, view: Snapshot) -> bool:
+    if task.status.state is not api.TaskState.RUNNING or not is_live(task) or view.task(task.id) is None:
+        return False
+    node = view.node(task.node_id)
+    return node is not None and node.status.state not in _FAILED
+
+
+def _read_domains(view: Snapshot) -> dict[str, dict[api.NodeId, str]]:
+    zones = {}
+    for node in view.nodes():
+        labels = node.spec.annotations.labels
+        zones[node.id] = labels.get("zone") or labels.get(ZONE, "")
+    domains: dict[str, dict[api.NodeId, str]] = {EXPOSED_NODE: {node: node for node in zones}}
+    if len(set(zones.values()) - {""}) > 1:
+        domains[EXPOSED_ZONE] = zones
+    return domains
+
+
+def _list_self_affinity(service: api.Service) -> Iterator[str]:
+    """Yield the topology keys by which a service asks to stay together. A plugin's terms would excuse its own arm."""
+    labels = service.spec.annotations.labels
+    for key, text in labels.items():
+        if key.startswith(AFFINITY_LABEL):
+            with suppress(api.InvalidSpec):  # The scheduler ignores an invalid term, too.
+                term = parse_term(text)
+                if term.service in (OWN, service.spec.annotations.name) and not term.avoid:
+                    yield term.domain
+    if rules := pod_rules(labels):
+        for pod_term in (*rules.affinity, *rules.preferred_pods):
+            if pod_term.weight >= 0 and pod_term.pods.selects(rules):
+                yield NODE_LABELS + to_label_name(pod_term.key)
