@@ -9,7 +9,7 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.regression import UNJUDGED, is_later_version
-from swarmlab.laboratory.experiment.meters.measures import MAKESPAN
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, MAKESPAN
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
 
 #: A value of `Comparison.basis`.
@@ -44,6 +44,19 @@ def find_stateful(outcomes: Mapping[str, Mapping[int, RunResult]], owners: Mappi
 def describe_stateful(name: str, arm: Arm) -> str:
     """Return why an arm without the plugin lacks such a metric."""
     return f"{name} has no value for {arm.label}, since it reads the state of a hook that decides. {_REMEDY}"
+
+
+def prefer_plugin_metrics(old: RunResult, new: RunResult) -> tuple[RunResult, RunResult]:
+    """Return the runs without each built-in metric of availability whose name `swarmlab_metrics` uses in one."""
+    for name in AVAILABILITY:
+        is_own = [run.reasons is not None and name in run.reasons.plugin_metrics for run in (old, new)]
+        if all(is_own):
+            old = replace(old, directions={name: "", **old.directions})
+        elif is_own[0]:
+            new = new.without_metric(name)
+        elif is_own[1]:
+            old = old.without_metric(name)
+    return old, new
 
 
 def judge_lower_bounds(comparison: Comparison, runs: RunPairs) -> Comparison:

@@ -18,6 +18,7 @@ from swarmlab.laboratory.ab.missing_values import (
     find_stateful,
     judge_lower_bounds,
     judge_missing_values,
+    prefer_plugin_metrics,
 )
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.regression import UNJUDGED, count_effective, is_later_version, judge_version
@@ -327,7 +328,7 @@ class Trial:
         # Baselines can be ranked only on the same seeds.
         shared = set.intersection(*(set(self.outcomes(arm.name)) for arm in self.plan.baselines))
         pairs = self._runs.pairs(baseline.name, candidate.name)
-        pairs = {seed: pair for seed, pair in pairs.items() if seed in shared or not shared}
+        pairs = {seed: prefer_plugin_metrics(*pair) for seed, pair in pairs.items() if seed in shared or not shared}
         runs, rules = list(pairs.values()), self.plan.rules
         _require_places(runs)
         if runs:

@@ -126,7 +126,9 @@ def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:
                 return _combine([one for one in effects if one.verdict in (BETTER, SAME) or one in fears])
             if losses and not gains:
                 break
-        return Ruling(INCONCLUSIVE, f"{TRADE_OFF}: {ruling.reason}", effects, TRADE_OFF)
+        won, lost = _list(_with_verdict(effects, BETTER)), _list(_with_verdict(effects, WORSE))
+        for_readers = f"{TRADE_OFF}: gains in {won}, but loses in {lost}"
+        return Ruling(INCONCLUSIVE, f"{TRADE_OFF}: {ruling.reason}", effects, TRADE_OFF, reader_reason=for_readers)
     hopes = [effect for effect in effects if effect.may_be_better and effect.gain >= effect.floor]
     if hopes and ruling.verdict == WORSE:
         return _await_gains(hopes, ruling.reason, effects)

@@ -17,7 +17,7 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, mark_bou
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.report_text import (
     format_change,
@@ -141,7 +141,8 @@ def _describe_sample(report: TrialReport) -> str:
     if not plan.has_intervals:
         return text
     is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count)
-    return f"{text}, {'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} % simultaneous confidence intervals"
+    level = f"{'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} %"
+    return f"{text}, {level} simultaneous confidence intervals"
 
 
 def _write_headline(report: TrialReport) -> list[str]:
@@ -226,8 +227,7 @@ def choose_table_metrics(comparisons: Sequence[Comparison]) -> list[str]:
     objectives = []
     for comparison in comparisons:
         for one in comparison.effects:
-            # Exposure is seldom exactly 0, since replicas start one after another.
-            has_value = (one.baseline or one.candidate) and (one.metric != EXPOSED_NODE or one.verdict != SAME)
+            has_value = one.baseline or one.candidate
             is_informative = one in judged and (has_value or one.is_own or one.metric in named)
             if one.role == "aim" and (is_informative or (_is_significant(one) and not comparison.gates)):
                 objectives.append(one)
@@ -310,6 +310,8 @@ def _merge(tables: Iterable[Mapping[str, T]]) -> dict[str, T]:
 def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
     if effect is None:
         return ResultCell("")
+    if effect.metric in AVAILABILITY and abs(effect.baseline) < effect.floor:
+        effect = replace(effect, change=None, change_low=None, change_high=None)  # A ratio to nearly 0 says nothing.
     factor = effect.info.factor
     scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
     verdict = effect.verdict if effect.counts and decides else ""

@@ -14,6 +14,7 @@ from swarmlab.laboratory.ab.summary import verdict_sentence, with_aim_summary
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import ArmAims
+from swarmlab.laboratory.reports.overview import choose_table_metrics
 
 #: {change of a metric: its factor at each seed}
 CHANGES = {
@@ -69,6 +70,15 @@ def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
         ({"imbalance_cpu": "down", "unserved_excess_cpu": "up", "overloaded_time": "down"}, 0, "worse", ""),
         ({"imbalance_cpu": "down", "pending_seconds_p99": "perhaps up"}, 0, "inconclusive", ""),
         ({"pending_seconds_p99": "down"}, 4, "better", ""),
+        # Exposure to a node failure weighs as much as any balance. Only more work outweighs it.
+        ({"exposed_node": "up"}, 0, "worse", ""),
+        ({"exposed_node": "down"}, 4, "better", ""),
+        ({"exposed_node": "up", "imbalance_cpu": "down", "imbalance_tasks": "down"}, 0, "inconclusive", "trade-off"),
+        ({"exposed_node": "up", "overloaded_time": "down"}, 0, "inconclusive", "trade-off"),
+        ({"exposed_node": "down", "imbalance_cpu": "up"}, 0, "inconclusive", "trade-off"),
+        ({"exposed_node": "perhaps up", "imbalance_cpu": "down"}, 0, "inconclusive", ""),
+        ({"exposed_node": "up", "unplaced": "down"}, 0, "better", ""),
+        ({"exposed_zone": "up", "outages": "up", "imbalance_cpu": "down"}, 0, "better", ""),
         # What follows from more work is no loss.
         ({"unplaced": "down", "fragmentation_cpu": "up", "imbalance_cpu": "up"}, 0, "better", ""),
         ({"unserved_excess_cpu": "down", "overloaded_time": "up"}, 4, "better", ""),
@@ -261,3 +271,20 @@ def test_the_price_ends_no_comparison_early(first_gain, seeds, verdict):
 
     report = Trial(a_plan()).run(SyntheticBackend(change, noise=0))
     assert (report.seeds, report.verdict) == (seeds, verdict)
+
+
+@pytest.mark.parametrize("metric", ["exposed_node", "exposed_zone"])
+def test_lost_availability_is_only_shown_under_another_objective(metric):
+    comparison = compare({"packing": "up", metric: "up"}, candidate=PACK)
+    assert (comparison.verdict, metric in choose_table_metrics([comparison])) == ("better", True)
+
+
+def test_availability_pays_for_no_moves_under_another_objective():
+    comparison = compare({"exposed_node": "down"}, 4, with_plugin("packing:higher"))
+    assert (comparison.verdict, "exposed_node" in choose_table_metrics([comparison])) == ("worse", False)
+
+
+def test_the_table_has_a_loss_of_the_objective_that_is_outweighed():
+    comparison = compare({"imbalance_cpu": "down", "imbalance_tasks": "up"})
+    assert comparison.verdict == "better"
+    assert choose_table_metrics([comparison]) == ["imbalance_cpu", "imbalance_memory", "imbalance_tasks"]

@@ -346,12 +346,12 @@ class Oracle:
         """Let each node and each zone fail in turn, and see which services it stops."""
         spans = []
         for one in self.attempts:
-            if one.slot and one.started != NEVER:
-                downs = [at for at, state in self.history.states[one.node] if state == "down" and at >= one.started]
+            if one.slot and one.node:
+                downs = [at for at, state in self.history.states[one.node] if state == "down" and at >= one.placed]
                 spans.append((one, min(one.unwanted, one.gone, *downs)))
 
         def find_nodes(service, at):
-            return {one.node for one, end in spans if one.kind == service and one.started <= at < end}
+            return {one.node for one, end in spans if one.kind == service and one.placed <= at < end}
 
         def find_share(failures, at):
             homes = [find_nodes(service, at) for service in self._list_replicated(at)]
@@ -362,8 +362,10 @@ class Oracle:
         if len(zones.keys() - {None}) > 1:
             failures = [{machine.name for machine in zone} for zone in zones.values()]
             found["exposed_zone"] = fmean(find_share(failures, at) for at in times)
-        losses = {(one.kind, end) for one, end in spans if self.run.warmup <= end <= self.end and not one.is_surplus}
-        found["outages"] = sum(kind in self._list_replicated(at) and not find_nodes(kind, at) for kind, at in losses)
+        found["outages"] = 0
+        for service, at in {(one.kind, end) for one, end in spans if one.started <= end and not one.is_surplus}:
+            if self.run.warmup <= at <= self.end and service in self._list_replicated(at):
+                found["outages"] += not any(one.kind == service and one.started <= at < end for one, end in spans)
         return found
 
     def _measure_latency(self):

@@ -15,7 +15,7 @@ from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import AFFINITY_LABEL, OWN, parse_term
 from swarmlab.scheduling.facts.constraint import NODE_LABELS
-from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 from swarmlab.scheduling.scheduler.usable_nodes import find_usable_nodes
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -28,12 +28,14 @@ _KEYS = {EXPOSED_NODE: _NODE_KEYS, EXPOSED_ZONE: _NODE_KEYS | {f"{NODE_LABELS}zo
 
 
 class AvailabilityMeter(Meter):
-    """Follows the running replicas of each service. It does nothing until a service exists."""
+    """Follows the replicas of each service. It does nothing until a service exists."""
 
     def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
         self._cluster, self._warmup = cluster, warmup
         self._has_services = False
-        self._running = defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]](dict)
+        #: For each service, the replicas that have a working node, and those of them that run.
+        self._placed = defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]](dict)
+        self._running = defaultdict[api.ServiceId, set[api.TaskId]](set)
         self._outages = 0
         #: {metric: {node: its failure domain}}; empty after a change of a node.
         self._domains: dict[str, dict[api.NodeId, str]] = {}
@@ -56,20 +58,26 @@ class AvailabilityMeter(Meter):
             elif type(changed) is api.Node:
                 self._domains, self._exposures = {}, {}
                 tasks += view.tasks_on(changed.id)
-        interrupted = self._update_running(tasks, view)
+        interrupted = self._update_replicas(tasks, view)
         if self._cluster.elapsed >= self._warmup:
             self._outages += sum(not self._running[one] and _is_replicated(view.service(one)) for one in interrupted)
 
-    def _update_running(self, tasks: list[api.Task], view: Snapshot) -> set[api.ServiceId]:
+    def _update_replicas(self, tasks: list[api.Task], view: Snapshot) -> set[api.ServiceId]:
         """Return the services that have lost a running replica, except by scaling down."""
         interrupted = set()
         for task in tasks:
-            running = self._running[task.service_id]
+            placed, running = self._placed[task.service_id], self._running[task.service_id]
             self._exposures.pop(task.service_id, None)
-            if _is_running(task, view):
-                running[task.id] = task.node_id
-            elif running.pop(task.id, None) and task.desired_state is not api.TaskState.REMOVE:
-                interrupted.add(task.service_id)
+            if _is_placed(task, view):
+                placed[task.id] = task.node_id
+            else:
+                placed.pop(task.id, None)
+            if task.id in placed and task.status.state is api.TaskState.RUNNING:
+                running.add(task.id)
+            elif task.id in running:
+                running.remove(task.id)
+                if task.desired_state is not api.TaskState.REMOVE:
+                    interrupted.add(task.service_id)
         return interrupted
 
     def sample(self, view: SchedulerView | None) -> dict[str, float]:
@@ -87,7 +95,7 @@ class AvailabilityMeter(Meter):
 
     def _is_exposed(self, service: api.Service, metric: str, view: SchedulerView) -> bool:
         domains = self._domains[metric]
-        used = {domains[node] for node in self._running[service.id].values()}
+        used = {domains[node] for node in self._placed[service.id].values()}
         if len(used) != 1 or not _KEYS[metric].isdisjoint(_list_self_affinity(service)):
             return False
         usable = find_usable_nodes(group_of_service(service, 1), view.table)
@@ -105,8 +113,8 @@ def _is_replicated(service: api.Service | None) -> bool:
     return mode is not None and mode.replicas > 1 and not is_node_bound(service)
 
 
-def _is_running(task: api.Task, view: Snapshot) -> bool:
-    if task.status.state is not api.TaskState.RUNNING or not is_live(task) or view.task(task.id) is None:
+def _is_placed(task: api.Task, view: Snapshot) -> bool:
+    if has_stopped(task) or not is_live(task) or view.task(task.id) is None:
         return False
     node = view.node(task.node_id)
     return node is not None and node.status.state not in _FAILED
