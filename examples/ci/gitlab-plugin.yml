@@ -1,5 +1,15 @@
 # A/B tests the plugin in mine.py against its old version in each merge request. Include this in .gitlab-ci.yml.
 # The plugin's objective decides. State it in mine.py, such as: aim = "spread"
+
+# GitLab checks only the merge request pipeline before a merge. These rules add your jobs that have no `rules` to it.
+# If you have your own `workflow`, or jobs with `rules` or `only`, they must allow "merge_request_event" too.
+workflow:
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "merge_request_event"
+    - if: $CI_COMMIT_BRANCH && $CI_OPEN_MERGE_REQUESTS && $CI_PIPELINE_SOURCE == "push"
+      when: never # it would duplicate the merge request pipeline
+    - when: always
+
 compare-plugin:
   image: python:3.12
   rules:

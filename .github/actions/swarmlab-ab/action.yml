@@ -67,10 +67,13 @@ runs:
       with:
         python-version: "3.12"
         update-environment: false # later steps of the caller keep their Python
+    # Outside /opt/hostedtoolcache, as on self-hosted runners, this Python finds libpython only through LD_LIBRARY_PATH.
     - name: Install swarmlab
       shell: bash
       run: |
-        "${{ steps.python.outputs.python-path }}" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]" ${AB_REQUIREMENTS:+--requirement "$AB_REQUIREMENTS"}
+        python="${{ steps.python.outputs.python-path }}"
+        export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+        "$python" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]" ${AB_REQUIREMENTS:+--requirement "$AB_REQUIREMENTS"}
       env:
         AB_REQUIREMENTS: ${{ inputs.requirements }}
     - name: Compare
@@ -78,6 +81,7 @@ runs:
       shell: bash
       run: |
         python="${{ steps.python.outputs.python-path }}"
+        export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
         PATH="$(dirname "$python"):$PATH" "$python" "${GITHUB_ACTION_PATH}/compare.py"
       env:
         AB_CANDIDATE: ${{ inputs.candidate }}

@@ -339,3 +339,24 @@ def test_a_pull_request_that_adds_code_passes_with_a_notice(
     if not committed:
         Path("mine.py").write_text("1 / 0")
         assert step.main(env) == 7, "new code has to work"
+
+
+@pytest.mark.parametrize(("before", "rest"), [("", ""), ("/own", ":/own")])
+def test_python_finds_its_library_in_any_tool_cache(before: str, rest: str, tmp_path: Path) -> None:
+    python = tmp_path / "tool cache/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text('#!/bin/sh\necho "$LD_LIBRARY_PATH"\n')
+    python.chmod(0o700)
+    for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"][1:3]:
+        script = each["run"].replace("${{ steps.python.outputs.python-path }}", str(python))
+        found = subprocess.check_output(["bash", "-c", script], env=os.environ | {"LD_LIBRARY_PATH": before}, text=True)
+        assert found == f"{tmp_path}/tool cache/lib{rest}\n"
+
+
+@pytest.mark.parametrize("kind", ["ab", "plugin"])
+def test_gitlab_runs_the_other_jobs_in_the_pipeline_of_the_template(kind: str) -> None:
+    """Without `workflow: rules`, a job that has no rules is left out of merge request pipelines."""
+    template = yaml.safe_load((ROOT / f"examples/ci/gitlab-{kind}.yml").read_text())
+    first, *_, last = template.pop("workflow")["rules"]
+    [job] = template.values()
+    assert (job["rules"], last) == ([first], {"when": "always"})
