@@ -1,6 +1,7 @@
 """The sentences that explain a verdict: the first placement in which two arms differ, waits, and overload."""
 
 import heapq
+import re
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from itertools import repeat
@@ -152,7 +153,16 @@ def describe_waits(pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence
     ]
     example = max((wait for wait in waits[side] if _without_counts(wait) == cause), key=lambda wait: wait.seconds)
     where = f"{'longer ' if totals[1 - side] else ''}under {names[side]}" if is_longer else "in both arms"
-    return f"Tasks of {_list_names(longest)} are pending {where}; the main cause is: {example.text}."
+    owner_names = _list_names([_describe_owner(owner) for owner in longest])
+    return f"Tasks of {owner_names} are pending {where}; the main cause is: {example.text}."
+
+
+def _describe_owner(owner: str) -> str:
+    """Return the name of a service or job. The unnamed tasks of a table have their size instead, as in `1cpu-0B`."""
+    if size := re.fullmatch(r"([\d.]+)cpu-([\d.]+\w*B)", owner):
+        cpus, memory = size.groups()
+        return f"size {cpus} CPU" if memory == "0B" else f"size {cpus} CPU/{memory}"
+    return owner
 
 
 def describe_overload(

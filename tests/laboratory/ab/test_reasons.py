@@ -136,6 +136,9 @@ def test_a_wait_that_both_arms_share_does_not_hide_the_new_one():
     found = describe_waits([(result(shared), result(shared, *new, WaitCause("api", "other", 30)))], "AB")
     assert found == "Tasks of web are pending longer under B; the main cause is: refused on 4 nodes."
     assert describe_waits([(result(shared), result(shared))], "AB").startswith("Tasks of db are pending in both arms")
+    for owner, size in ("1cpu-0B", "1 CPU"), ("0.5cpu-2GiB", "0.5 CPU/2GiB"):
+        unnamed = result(WaitCause(owner, "no suitable node", 60.0))
+        assert describe_waits([(unnamed, unnamed)], "AB").startswith(f"Tasks of size {size} are")
 
 
 def test_the_record_has_each_placement_and_changes_no_decision(monkeypatch):

@@ -6,6 +6,7 @@ import os
 import random
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import time
@@ -167,9 +168,13 @@ def test_own_code_is_reused_only_on_request(run_cache):
         append(file, "WEIGHT = 2\n")
         assert count_reused(f"{OWN} --output out --resume") == 1
     earlier = {file.name for file in Path("out/.runs").iterdir()}
-    assert "moved from .runs to out/.runs.old.2" in ab(f"{BUILT_IN} --output out").err
+    message = ab(f"{BUILT_IN} --output out").err
+    assert "moved from .runs to out/.runs.old.2" in message
     assert {file.name for file in Path("out/.runs.old.2").iterdir()} == earlier
     assert count_reused(f"{OWN} --output out --resume") == 1
+    shutil.rmtree("out/.runs")
+    subprocess.run(message.partition("after: ")[2].splitlines()[0].split(), check=True)
+    assert count_reused(f"{OWN} --output out --resume") == 2
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Stores each run when it ends, and uses stored ones in place of equal runs."""
 
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeVar
@@ -87,6 +88,8 @@ class ReusingBackend(Backend[R]):
         settings = self._settings
         if self._own and not settings.resumes and (backup := self._own.set_aside()):
             settings.say(f"Starting over without --resume. The earlier runs have moved from {OWN_STORE} to {backup}")
+            restore = shlex.join(["cp", "-R", f"{backup}/.", str(backup.with_name(OWN_STORE))])
+            settings.say(f"To continue them instead, stop this test, and repeat it with --resume after: {restore}")
 
     def _check_installation(self) -> None:
         if (self._cache or self._own) and not is_installation_unchanged():
