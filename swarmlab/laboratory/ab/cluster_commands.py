@@ -1,7 +1,7 @@
 """The commands that give a real cluster the behaviour that an arm had in the simulation.
 
 Where a default differs between the two, a command has the simulated value, or a sentence names what the cluster needs.
-docs/reference/statistics.md lists these differences.
+docs/reference/platforms.md lists these differences.
 """
 
 import shlex

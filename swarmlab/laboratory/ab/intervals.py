@@ -175,12 +175,24 @@ def _fieller_interval(
         test: That interval at the change `tested`.
         tested: 0, or the limit of a gate.
     """
-    scale = abs(float(baseline.mean()))
-    if not scale or test.factor == math.inf:
+    if not baseline.mean() or test.factor == math.inf:
         return -math.inf, math.inf
+    low, high = _solve_fieller(baseline, candidate, test.factor)
+    if 0.0 in (test.low, test.high):
+        low, high = (tested if abs(end - tested) < 1e-6 else end for end in (low, high))
+    if test.low <= 0.0 <= test.high and not low <= tested <= high:
+        low, high = -math.inf, math.inf  # The solutions are two rays, and `tested` is on the other one.
+    if min(baseline.min(), candidate.min()) >= 0.0:
+        return max(low, -1.0), max(high, -1.0)
+    return low, high
+
+
+def _solve_fieller(baseline: NDArray[np.float64], candidate: NDArray[np.float64], factor: float) -> tuple[float, float]:
+    """Return the part of Fieller's set that contains the change. `factor` is as in `Interval`."""
+    scale = abs(float(baseline.mean()))
     weights, differences = baseline / baseline.mean(), (candidate - baseline) / scale
     change = float(differences.mean())
-    residuals, deviations = test.factor * (differences - change * weights), test.factor * (weights - 1.0)
+    residuals, deviations = factor * (differences - change * weights), factor * (weights - 1.0)
     # The distances u from `change` with a u² + 2 b u <= c. If a <= 0, the baseline's mean may be 0.
     a, b, c = 1.0 - float(deviations @ deviations), float(residuals @ deviations), float(residuals @ residuals)
     low, high = -math.inf, math.inf
@@ -190,13 +202,18 @@ def _fieller_interval(
     elif b * b + a * c > 1e-24:
         end = change + c / (b + math.copysign(math.sqrt(b * b + a * c), b))
         low, high = (low, end) if b > 0.0 else (end, high)
-    if 0.0 in (test.low, test.high):
-        low, high = (tested if abs(end - tested) < 1e-6 else end for end in (low, high))
-    if test.low <= 0.0 <= test.high and not low <= tested <= high:
-        low, high = -math.inf, math.inf  # The solutions are two rays, and `tested` is on the other one.
-    if min(baseline.min(), candidate.min()) >= 0.0:
-        return max(low, -1.0), max(high, -1.0)
     return low, high
+
+
+def plain_fieller_interval(
+    baseline: NDArray[np.float64], candidate: NDArray[np.float64], error: float
+) -> tuple[float, float] | None:
+    """Return the textbook interval of the relative change for two or more pairs; None if it is unbounded."""
+    if not baseline.mean():
+        return None
+    count = len(baseline)
+    low, high = _solve_fieller(baseline, candidate, _student(error, count - 1) / math.sqrt(count * (count - 1)))
+    return (low, high) if math.isfinite(high - low) else None
 
 
 def margin_of_error(values: Sequence[float], error: float) -> float:

@@ -16,9 +16,11 @@ from swarmlab.laboratory.ab.intervals import (
     difference_interval,
     estimate_seeds,
     intervals,
+    margin_of_error,
+    plain_fieller_interval,
     rare_interval,
 )
-from swarmlab.laboratory.experiment.meters.measures import Measure, MetricInfo, metric_info
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY, Measure, MetricInfo, metric_info
 
 #: Metrics of (baseline, candidate) for each seed, in order.
 MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
@@ -37,7 +39,7 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     #: Means over the seeds.
     baseline: float
     candidate: float
-    #: Mean difference and its interval; None: too few seeds.
+    #: Mean difference and its simultaneous interval; None: too few seeds.
     difference: float
     low: float | None = None
     high: float | None = None
@@ -45,6 +47,11 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     change: float | None = None
     change_low: float | None = None
     change_high: float | None = None
+    #: Plain intervals, which decide nothing: the paired t interval of `difference`, and Fieller's of `change`.
+    t_low: float | None = None
+    t_high: float | None = None
+    fieller_low: float | None = None
+    fieller_high: float | None = None
     #: Smallest relevant difference, in the metric's unit.
     floor: float = 0.0
     #: One of the four verdicts; empty for metrics that are not judged.
@@ -96,7 +103,7 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
         return estimate_seeds(count, half, abs(self.gain) if needs_proof else self.gain + self.floor)
 
     def without_interval(self) -> "MetricChange":
-        """Return a copy with the means and the verdict alone."""
+        """Return a copy without the simultaneous intervals."""
         return replace(self, low=None, high=None, change_low=None, change_high=None)
 
 
@@ -177,6 +184,18 @@ def measure_without_verdict(pairs: MetricPairs, metric: str) -> MetricChange:
     change = (candidate - baseline) / abs(baseline) if baseline else None
     return MetricChange(
         metric=metric, baseline=baseline, candidate=candidate, difference=candidate - baseline, change=change
+    )
+
+
+def with_plain_intervals(effect: MetricChange, pairs: MetricPairs, error: float) -> MetricChange:
+    """Return a copy with the intervals that are not adjusted for other metrics, interim analyses or skew."""
+    if len(pairs) < 2 or effect.metric in ADVISORY or effect.lower_bounds or not math.isfinite(effect.difference):
+        return effect
+    base, other = (column.ravel() for column in to_columns(pairs, [effect.metric]))
+    half = margin_of_error((other - base).tolist(), error)
+    low, high = plain_fieller_interval(base, other, error) or (None, None)
+    return replace(
+        effect, t_low=effect.difference - half, t_high=effect.difference + half, fieller_low=low, fieller_high=high
     )
 
 

@@ -11,7 +11,7 @@ from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import Comparison, compare_arms, require_direction
-from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricPairs, with_plain_intervals
 from swarmlab.laboratory.ab.missing_values import (
     LOWER_BOUND,
     describe_stateful,
@@ -338,9 +338,11 @@ class Trial:
         aims = _read_aims(first, candidate, [*self._runs.pairs(first.name, candidate.name).values()] or runs)
         if is_version and not self.plan.accepts_metrics:
             aims = aims[0], aims[0]
+        metrics = [(one.metrics, other.metrics) for one, other in runs]
+        waits = list(zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False))
         comparison = compare_arms(
             candidate.label,
-            [(one.metrics, other.metrics) for one, other in pairs.values()],
+            metrics,
             seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
             rules=rules,
@@ -348,11 +350,9 @@ class Trial:
             candidates=self.plan.pair_count,
             identical=bool(pairs) and all(_has_equal_decisions(*pair) for pair in runs),
             has_horizon=bool(self.plan.setting.horizon),
-            waits=list(
-                zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
-            ),
+            waits=waits,
         )
-        comparison = judge_lower_bounds(comparison, runs)
+        comparison = self._with_plain_intervals(judge_lower_bounds(comparison, runs), metrics, waits)
         if comparison.identical and baseline is first:
             comparison = replace(comparison, cannot_differ=self._explain_equality(candidate, runs))
         losses = find_caveats(comparison, runs)
@@ -399,6 +399,16 @@ class Trial:
             first_difference=self._differences[baseline.name].describe(candidate.name),
             overload_cause=describe_overload(comparison, runs, (baseline.label, candidate.label)),
             wait_cause=describe_waits(runs, (baseline.label, candidate.label)),
+        )
+
+    def _with_plain_intervals(self, comparison: Comparison, metrics: MetricPairs, waits: MetricPairs) -> Comparison:
+        if not self.plan.has_intervals:
+            return comparison
+        error = 1.0 - self.plan.rules.confidence
+        return replace(
+            comparison,
+            effects=tuple(with_plain_intervals(effect, metrics, error) for effect in comparison.effects),
+            waits=tuple(with_plain_intervals(wait, waits, error) for wait in comparison.waits),
         )
 
     def _describe_doubts(self, baseline: Arm, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:

@@ -151,8 +151,8 @@ def _title(report: TrialReport) -> str:
 def _sweep_curves(reports: Sequence[TrialReport], workloads: Sequence[str]) -> list[str]:
     parts = []
     note = (
-        "<p class=note>Points are means over the seeds. Bars are the intervals of their distance from the baseline. "
-        "A point on a dotted vertical line has no interval.</p>"
+        "<p class=note>Points are means over the seeds. Bars are the simultaneous intervals of their distance from "
+        "the baseline. A point on a dotted vertical line has no interval.</p>"
     )
     for place, (title, grid) in enumerate(one for one in sweep_curves(reports, workloads) if one.grid.charts):
         parts += [f"<h2>{escape(title)}</h2>", "" if place else note, _plot(grid)]
@@ -288,7 +288,7 @@ def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str,
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
     if comparison.seeds:
         parts += [
-            "<h3>Changes and their intervals</h3><p class=note>Metrics with * are not judged.</p>",
+            "<h3>Changes and their simultaneous intervals</h3><p class=note>Metrics with * are not judged.</p>",
             _plot(run_charts.change_chart(comparison)),
             "<h3>Each seed</h3>",
             _plot(run_charts.seed_charts(comparison, outcomes)),

@@ -1,4 +1,4 @@
-"""`ab --paper`: writes figures as PDF and SVG, and the table of results as LaTeX and CSV."""
+"""`ab --paper`: writes figures as PDF and SVG, and the tables of means and of changes as LaTeX and CSV."""
 
 import io
 import math
@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.experiment.meters.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -28,7 +29,7 @@ from swarmlab.laboratory.reports.mean_charts import (
     measure_bars,
 )
 from swarmlab.laboratory.reports.overview import choose_table_metrics
-from swarmlab.laboratory.reports.report_text import describe_reuse, format_number
+from swarmlab.laboratory.reports.report_text import describe_method, describe_reuse, format_difference, format_number
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 
@@ -38,7 +39,14 @@ _WIDTH = 3.4
 _LEGEND_WIDTH = 44
 _TIME_LABEL = MetricLabel("median decision time (ms)", 1, "lower")
 #: {table: how it begins}. Other files of these names are the user's.
-_BEGINNINGS = {"table.tex": "% swarmlab ", "table.csv": "workload,arm,role,verdict,"}
+_BEGINNINGS = {
+    "table.tex": "% swarmlab ",
+    "table.csv": "workload,arm,role,verdict,",
+    "table-changes.tex": "% swarmlab ",
+    "table-changes.csv": "workload,arm,baseline_arm,",
+}
+#: The fields of `MetricChange` in table-changes.csv.
+_CHANGE_FIELDS = ("metric", "difference", "t_low", "t_high", "change", "fieller_low", "fieller_high", "rare_seeds")
 #: The small Greek letters in the order of Unicode, then the capital ones. pdfLaTeX has them only in formulas.
 _GREEK_CODES = (*range(0x3B1, 0x3CA), *range(0x391, 0x3A2), *range(0x3A3, 0x3AA))
 _GREEK = (
@@ -102,7 +110,12 @@ def write_paper(
     gated = [figure.effect.metric for one in comparisons for figure in one.gate_figures]
     labels = {name: label_metric(sweep.reports, name) for name in (*gated, *choose_table_metrics(comparisons))}
     rows = list(_list_rows(sweep, outcomes, list(labels)))
-    tables = {"table.tex": _to_latex(sweep, rows, labels), "table.csv": _to_csv(sweep, rows, list(labels))}
+    tables = {
+        "table.tex": _to_latex(sweep, rows, labels),
+        "table.csv": _to_csv(sweep, rows, list(labels)),
+        "table-changes.tex": _changes_to_latex(sweep, labels),
+        "table-changes.csv": _changes_to_csv(sweep),
+    }
     stems: list[str] = []
     try:
         for name, text in tables.items():
@@ -189,7 +202,7 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
     caption = [
         *dict.fromkeys(map(describe_means, sweep.reports)),
         "Bold marks the best mean where a direction is declared.",
-        "A verdict is the worst of the paired tests against each baseline.",
+        "A verdict is the worst of the paired tests against each baseline, which use simultaneous intervals.",
         "Decision time is the median of a scheduling round, followed by the 99th percentile if that differs.",
         *(["It excludes a rebalancer's search for moves."] if first.plan.rebalancing_arms else []),
         *(["Some runs failed or were interrupted."] * any(one.failures or one.interrupted for one in sweep.reports)),
@@ -197,6 +210,57 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
     ]
     if reused := sum(report.reused for report in sweep.reports):
         caption.append(describe_reuse(reused))
+    return _wrap_table(sweep, "swarmlab", caption, f"{'ll'[skipped:]}{'r' * (len(labels) + 1)}l", body)
+
+
+def _changes_to_csv(sweep: SweepReport) -> str:
+    text = io.StringIO()
+    write_csv_rows(text, [("workload", "arm", "baseline_arm", "seeds", *_CHANGE_FIELDS, "lower_bounds")])
+    for workload, report in zip(sweep.workloads, sweep.reports, strict=True):
+        for one in report.all_comparisons:
+            head = workload, one.candidate, one.baseline, one.seeds
+            for effect in one.effects:
+                values = [getattr(effect, field) for field in _CHANGE_FIELDS]
+                write_csv_rows(text, [(*head, *values, " ".join(effect.lower_bounds))])
+    return text.getvalue()
+
+
+def _changes_to_latex(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> str:
+    skipped = int(len(sweep.reports) == 1)
+    head = ["workload", "arm", "baseline", "metric", "seeds", "difference", r"change (\%)"]
+    body = [r"\toprule", " & ".join(head[skipped:]) + r" \\"]
+    for workload, report in zip(sweep.workloads, sweep.reports, strict=True):
+        body.append(r"\midrule")
+        for one in report.all_comparisons:
+            for effect in one.effects:
+                if label := labels.get(effect.metric):
+                    seeds = f"{one.seeds} ({effect.rare_seeds} differing)" if effect.rare_seeds else str(one.seeds)
+                    names = workload, one.candidate, one.baseline, label.text, seeds
+                    cells = [*map(_escape, names[skipped:]), *_format_changes(effect, label)]
+                    body.append(" & ".join(cells) + r" \\")
+    caption = list(dict.fromkeys(map(describe_method, sweep.reports)))
+    return _wrap_table(sweep, "swarmlab-changes", caption, "llllrrr"[skipped:], body)
+
+
+def _format_changes(effect: MetricChange, label: MetricLabel) -> tuple[str, str]:
+    """Return the difference and the relative change. Lower bounds tell neither."""
+    if effect.lower_bounds:
+        return "--", "--"
+    return (
+        _format_estimate(label.factor, effect.difference, effect.t_low, effect.t_high),
+        _format_estimate(100, effect.change, effect.fieller_low, effect.fieller_high),
+    )
+
+
+def _format_estimate(factor: float, *values: float | None) -> str:
+    """Return an estimate, followed by the ends of its interval if it has one."""
+    numbers = [format_difference(factor * value) for value in values if value is not None]
+    middle, *ends = [number.replace(",", "").replace("-", "$-$") for number in numbers] or ["--"]
+    return f"{middle} [{', '.join(ends)}]" if ends else middle
+
+
+def _wrap_table(sweep: SweepReport, name: str, caption: Sequence[str], columns: str, body: Sequence[str]) -> str:
+    first = sweep.reports[0]
     lines = [
         f"% swarmlab {first.version}",
         *(f"% {line}" for line in first.command.splitlines()),
@@ -204,9 +268,9 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
         r"\begin{table*}",
         r"\centering",
         rf"\caption{{{_escape(' '.join(caption))}}}",
-        r"\label{tab:swarmlab}\smallskip",
+        rf"\label{{tab:{name}}}\smallskip",
         r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
-        rf"\begin{{tabular}}{{{'ll'[skipped:]}{'r' * (len(labels) + 1)}l}}",
+        rf"\begin{{tabular}}{{{columns}}}",
         *body,
         r"\bottomrule",
         r"\end{tabular}}",

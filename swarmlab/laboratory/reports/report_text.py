@@ -281,6 +281,27 @@ def winner_lines(report: TrialReport) -> list[str]:
     return lines
 
 
+def describe_method(report: TrialReport) -> str:
+    """Return a sentence for a paper that names the plain intervals, and the test behind the verdicts."""
+    plan = report.plan
+    if not plan.has_intervals or report.seeds < 2:
+        return "Changes are measured on one instance, without confidence intervals."
+    if needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count):
+        test = "paired t-tests with Bonferroni correction"
+    else:
+        parts = ["the maximum statistic over the metrics", "an allowance for skew"]
+        if plan.pair_count > 1:
+            parts.append(f"Bonferroni correction for {plan.pair_count} comparisons")
+        if len(plan.analyses) > 1:
+            parts.append(f"linear alpha spending at {'/'.join(map(str, plan.analyses))} seeds")
+        test = f"a sign-flip permutation test with {join_texts(parts)}"
+    return (
+        f"Arms are paired by seed ({report.seeds} seeds); brackets are unadjusted {100 * plan.rules.confidence:g} % "
+        "confidence intervals (paired t for differences, Fieller for relative changes), and verdicts use simultaneous "
+        f"intervals from {test}."
+    )
+
+
 def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
     """Yield how far the intervals of the judged metrics can be trusted."""
     plan, word = report.plan, "windows" if report.plan.window else "seeds"
@@ -302,7 +323,7 @@ def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
     else:
         early = " They allow for stopping early." if len(plan.analyses) > 1 else ""
         which = "the other" if rare else "all"
-        yield f"The intervals of {which} judged metrics hold together with {sure} confidence.{early}"
+        yield f"The intervals of {which} judged metrics are simultaneous, at {sure} confidence.{early}"
 
 
 def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:

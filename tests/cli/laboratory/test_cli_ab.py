@@ -102,7 +102,7 @@ def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureF
     out = capsys.readouterr().out
     assert re.search(r"^packing .*% \(\?\) +passed$", out, re.MULTILINE)
     assert "each seed ran the same recorded tasks" in out
-    assert "intervals of all judged metrics hold" not in out
+    assert "intervals of all judged metrics are" not in out
     assert not re.search(r"\d\.\.", out + (tmp_path / "markdown").read_text() + (tmp_path / "junit").read_text())
     assert _report(tmp_path / "json")["plan"]["same_tasks"]
 

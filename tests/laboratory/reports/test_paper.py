@@ -1,27 +1,32 @@
 """`ab --paper`: its numbers are those of the runs, and its table compiles."""
 
 import csv
+import json
 import shutil
 import subprocess
 from pathlib import Path
 
+import numpy as np
 import pytest
 from command_line import run_command
 from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.comparison import Comparison
-from swarmlab.laboratory.ab.metric_changes import MetricChange
+from swarmlab.laboratory.ab.metric_changes import MetricChange, measure_without_verdict, with_plain_intervals
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import SeedMetrics, TrialPlan, TrialReport
+from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.reports.chart import ARMS
-from swarmlab.laboratory.reports.mean_charts import bar_chart, compute_means, label_metric, line_chart
-from swarmlab.laboratory.reports.paper import _escape, write_paper
+from swarmlab.laboratory.reports.mean_charts import MetricLabel, bar_chart, compute_means, label_metric, line_chart
+from swarmlab.laboratory.reports.paper import _escape, _format_changes, write_paper
+from swarmlab.laboratory.reports.report_text import describe_method
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 
 ODD = r"[x]_{a}&#$%^~\input<|>" + "λΩ"
 #: Student's quantile for three values, times their standard error.
 MARGIN = 4.3027 * 0.1 / 3**0.5
+TABLES = ["table.tex", "table.csv", "table-changes.tex", "table-changes.csv"]
 
 
 def a_report():
@@ -69,13 +74,13 @@ def test_one_instance_has_no_error_bars_and_negative_means_are_shown():
 
 def test_without_results_there_is_no_figure(tmp_path):
     sweep = SweepReport(verdict="inconclusive", workloads=("w",), reports=(replace(a_report(), runs=()),))
-    assert write_paper(tmp_path, sweep, [{"old": {}}]) == ["table.tex", "table.csv"]
+    assert write_paper(tmp_path, sweep, [{"old": {}}]) == TABLES
     assert "Seeds none;" in (tmp_path / "table.tex").read_text()
 
 
 @pytest.mark.slow
 def test_the_tables_have_the_seeds_that_all_arms_share(tmp_path):
-    assert write(tmp_path, "n=1", "n=2") == ["table.tex", "table.csv", "packing-by-n.{pdf,svg}"]
+    assert write(tmp_path, "n=1", "n=2") == [*TABLES, "packing-by-n.{pdf,svg}"]
     old, new, *_ = csv.DictReader((tmp_path / "table.csv").read_text().splitlines(keepends=True))
     assert (float(old["packing"]), float(old["packing_margin"])) == pytest.approx((0.2, MARGIN), rel=1e-4)
     assert (old["role"], new["verdict"], new["seeds"], new["version"]) == ("baseline", "better", "1-2 4", "9")
@@ -92,7 +97,7 @@ def test_table_and_figure_compile(tmp_path, workloads):
     figure = write(tmp_path, *workloads)[-1].partition(".")[0]
     (tmp_path / "main.tex").write_text(
         r"\documentclass{article}\usepackage{booktabs,graphicx}"
-        rf"\begin{{document}}\input{{table}}\includegraphics{{{figure}}}\end{{document}}"
+        rf"\begin{{document}}\input{{table}}\input{{table-changes}}\includegraphics{{{figure}}}\end{{document}}"
     )
     subprocess.run(["pdflatex", "-halt-on-error", "main"], cwd=tmp_path, stdin=subprocess.DEVNULL, check=True)
     assert "Overfull" not in (tmp_path / "main.log").read_text()
@@ -158,3 +163,74 @@ def test_the_caption_says_what_the_time_of_a_rebalancer_excludes(tmp_path, mover
 
 def test_greek_letters_become_formulas():
     assert _escape("λ=2 ω Σ Ω") == r"$\lambda$=2 $\omega$ $\Sigma$ $\Omega$"
+
+
+@pytest.mark.slow
+def test_scipy_reproduces_the_plain_intervals_from_the_written_runs(tmp_path, monkeypatch):
+    stats = pytest.importorskip("scipy.stats")
+    monkeypatch.chdir(tmp_path)
+    command = (
+        "ab --candidate binpack --baseline spread --baseline random --seeds 8 --confidence 90 --cluster 5x8cpu/32GiB "
+        "--workload services:count=4,replicas=choice:1:3,cpu=uniform:0.5:3 --metric packing --jobs 1 --report-only "
+        "--csv runs.csv --json report.json --paper ."
+    )
+    assert run_command(command.split()).code == 0
+    runs = list(csv.DictReader(Path("runs.csv").read_text().splitlines()))
+    rows = csv.DictReader(Path("table-changes.csv").read_text().splitlines())
+    written = {(row["baseline_arm"], row["metric"]): row for row in rows}
+    [first] = json.loads(Path("report.json").read_text())["comparisons"]
+    bounded = 0
+    for one in first, *first["other_baselines"]:
+        for effect in one["effects"]:
+            metric, arms = effect["metric"], (one["baseline"], "binpack")
+            if metric in ADVISORY:
+                assert effect.get("t_low") is None
+                continue
+            old, new = (np.array([float(run[metric]) for run in runs if run["arm"] == arm]) for arm in arms)
+            if np.ptp(new - old) < 1e-9:
+                continue
+            ends = [effect.get(name) for name in ("t_low", "t_high", "fieller_low", "fieller_high")]
+            row = written[one["baseline"], metric]
+            cells = row["t_low"], row["t_high"], row["fieller_low"], row["fieller_high"]
+            assert [float(cell) if cell else None for cell in cells] == ends
+            assert ends[:2] == pytest.approx(stats.ttest_rel(new, old).confidence_interval(0.9))
+            spread = stats.t.ppf(0.95, 7) ** 2 * np.cov(old, new) / 8
+            (a, b), (_, c) = np.outer([old.mean(), new.mean()], [old.mean(), new.mean()]) - spread
+            expected = sorted(np.roots([a, -2 * b, c]).real - 1) if a > 0 else [None, None]
+            assert ends[2:] == pytest.approx(expected, abs=1e-6), metric
+            bounded += a > 0
+    assert bounded >= 6
+    assert r"unadjusted 90 \% confidence intervals (paired t" in Path("table-changes.tex").read_text()
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "bounds", "cells"),
+    [
+        ([2, 2, 2], [3, 4, 5], (), ("+2 [$-$0.484, +4.48]", "+100 [$-$24.2, +224]")),
+        ([-2, -2, -2], [-1, 0, 1], (), ("+2 [$-$0.484, +4.48]", "+100 [$-$24.2, +224]")),
+        ([0, 0, 6], [1, 2, 9], (), ("+2 [$-$0.484, +4.48]", "+100")),
+        ([0, 0, 0], [1, 2, 3], (), ("+2 [$-$0.484, +4.48]", "--")),
+        ([2], [4], (), ("+2", "+100")),
+        ([2, 2, 2], [3, 4, 5], ("baseline",), ("--", "--")),
+    ],
+)
+def test_a_change_has_only_the_intervals_that_exist(old, new, bounds, cells):
+    pairs = [({"moves": one}, {"moves": other}) for one, other in zip(old, new, strict=True)]
+    effect = with_plain_intervals(replace(measure_without_verdict(pairs, "moves"), lower_bounds=bounds), pairs, 0.05)
+    assert _format_changes(effect, MetricLabel("moves", 1, "")) == cells
+    assert (effect.t_low is not None) == ("[" in cells[0])
+
+
+@pytest.mark.parametrize(
+    ("settings", "end"),
+    [
+        ({}, "skew and linear alpha spending at 10/20/30 seeds."),
+        ({"early": False}, "metrics and an allowance for skew."),
+        ({"early": False, "arms": (Arm(strategy=""),) * 3}, "Bonferroni correction for 2 comparisons."),
+        ({"seeds": 4}, "paired t-tests with Bonferroni correction."),
+        ({"same_tasks": True}, "without confidence intervals."),
+    ],
+)
+def test_the_method_is_that_of_the_plan(settings, end):
+    report = a_report()
+    assert describe_method(replace(report, plan=replace(report.plan, **settings))).endswith(end)
