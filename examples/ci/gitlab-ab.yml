@@ -1,7 +1,7 @@
-# A/B tests the strategy in mine.py against its old version in each merge request. Include this in .gitlab-ci.yml.
+# A/B tests the strategy in mine.py against its old version in each merge request. Copy this into .gitlab-ci.yml.
 
 # GitLab checks only the merge request pipeline before a merge. These rules add your jobs that have no `rules` to it.
-# If you have your own `workflow`, or jobs with `rules` or `only`, they must allow "merge_request_event" too.
+# Merge them into your own `workflow`, if any. Jobs with `rules` or `only` must allow merge requests themselves.
 workflow:
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"

@@ -1,8 +1,8 @@
-# A/B tests the plugin in mine.py against its old version in each merge request. Include this in .gitlab-ci.yml.
+# A/B tests the plugin in mine.py against its old version in each merge request. Copy this into .gitlab-ci.yml.
 # The plugin's objective decides. State it in mine.py, such as: aim = "spread"
 
 # GitLab checks only the merge request pipeline before a merge. These rules add your jobs that have no `rules` to it.
-# If you have your own `workflow`, or jobs with `rules` or `only`, they must allow "merge_request_event" too.
+# Merge them into your own `workflow`, if any. Jobs with `rules` or `only` must allow merge requests themselves.
 workflow:
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"

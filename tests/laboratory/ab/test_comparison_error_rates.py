@@ -4,12 +4,14 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from statistics import fmean
 
+import numpy as np
 import pytest
 from laboratory.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
 from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, run_pairs
 from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.metric_changes import measure_changes
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment import trace_run
@@ -201,3 +203,23 @@ def test_a_gain_stops_early_only_if_the_seeds_repeat_one_run(workload, cluster, 
     plan = TrialPlan(arms=arms, setting=setting, same_tasks="day.csv" in workload)
     report = Trial(plan).run(RareHarmBackend(lambda _: False, noise))
     assert (report.verdict, report.seeds) == ("better", seeds)
+    assert (report.comparisons[0].effects[0].t_low is None) == plan.same_tasks
+
+
+@pytest.mark.slow
+def test_the_formulas_of_the_manual_give_the_simultaneous_intervals() -> None:
+    """They are in docs/reference/statistics.md, with these symbols."""
+    stats = pytest.importorskip("scipy.stats")
+    d = np.random.default_rng(1).lognormal(size=(30, 2))
+    s = 2 * np.random.default_rng(20260101).integers(0, 2, (5000, 30)) - 1
+    s[0] = 1
+    for n in 10, 20, 30:
+        maxima = (abs(s[:, :n] @ d[:n]) / np.sqrt((d[:n] ** 2).sum(axis=0))).max(axis=1).round(9)
+        c = np.sort(maxima)[5000 - 250 * n // 30 - 1]
+        s = s[maxima <= c]
+    e, g = 0.05 / 2 * 10 / 30, stats.skew(d, bias=False)
+    far = stats.t.isf(e / 2, 29) + 3 * g * (2 * stats.norm.isf(e / 2) ** 2 + 1) / (6 * 30**0.5)
+    pairs = [({"a": 1, "b": 1}, {"a": 1 + a, "b": 1 + b}) for a, b in d]
+    found = measure_changes(pairs, parse_measures(["a:lower", "b:lower"]), [10, 20, 30], 30, 0.05, 0.01)
+    assert [one.low for one in found] == pytest.approx(d.mean(axis=0) - c * (29 / (30 - c**2)) ** 0.5 * stats.sem(d))
+    assert [one.high for one in found] == pytest.approx(d.mean(axis=0) + far * stats.sem(d))

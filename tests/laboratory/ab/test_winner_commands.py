@@ -33,7 +33,7 @@ from swarmlab.scheduling.rebalancer.notes import to_set_flags
 from swarmlab.scheduling.rebalancer.settings import KEYS, RebalancerSettings, format_settings, with_settings
 from swarmlab.scheduling.rebalancer.standstill import to_note_parts
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/reference/statistics.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/platforms.md"
 SETTING = Run(workload="", strategy="", limits=CandidateLimits(in_process=True))
 MOVER = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance(view):\n    return []\n"
 
