@@ -1,6 +1,7 @@
 """Reload plugin files while their host keeps running."""
 
-from collections.abc import Callable, Collection, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
 from difflib import get_close_matches
 from functools import partial
 from typing import Any, NamedTuple, Protocol, runtime_checkable
@@ -8,7 +9,6 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.loading import Catalog, begin_loading, is_file, load_plugin, load_strategy_class
 from swarmlab.plugin.hosting.registry import check_rebalance_strategy, create_strategy
@@ -19,6 +19,8 @@ from swarmlab.plugin.views import ClusterView
 DRY_RUN_SERVICES = 20
 #: Time to free replaced code, after its exit handlers.
 _RELEASE_TIME = 3 * api.SECOND
+#: How the system, SQLite and DuckDB say that another process has a port or lock.
+_IN_USE = re.compile("Address (already )?in use|Resource temporarily unavailable|database is locked|Could not set lock")
 
 
 @runtime_checkable
@@ -31,8 +33,8 @@ class ReloadingLoader(Protocol):
     def end_trial(self) -> None:
         """Kill that process."""
 
-    def release_replaced(self, seconds: float) -> None:
-        """Finalize the running version of the tried files. Its exit handlers get these seconds."""
+    def release_code(self, specs: Sequence[tuple[str, bool]], seconds: float) -> None:
+        """Finalize the running version of each (spec, is_strategy). Its exit handlers get these seconds."""
 
     def load_tried(self, name: str) -> None:
         """Load the tried version of a strategy or plugin in the lasting process."""
@@ -70,36 +72,52 @@ def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView])
         return reloaded
 
     loader = host.registry.catalog.loader
-    if isinstance(loader, ReloadingLoader) and _list_files(host):
-        loader.begin_trial()
-        try:
-            reloaded = try_files()
-        finally:
-            loader.end_trial()
-        _switch_code(host.caller, loader, reloaded.names)
+    if isinstance(loader, ReloadingLoader) and (files := _list_files(host)):
+        reloaded = _switch_code(host, loader, (name,) if name else files, try_files)
     else:
         reloaded = try_files()
     host.replace_plugins(reloaded.host, reloaded.names)
     return reloaded.names
 
 
-def _switch_code(caller: PluginCaller, loader: ReloadingLoader, names: Collection[str]) -> None:
-    limit = caller.limits.decision
-
-    def release() -> None:
-        work = partial(loader.release_replaced, limit / api.SECOND)
-        try:
-            caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
-        except api.PluginError as error:  # The process has ended, which has released the code, too.
-            caller.add_fault(error)
-
-    release()
+def _switch_code(
+    host: Host, loader: ReloadingLoader, names: Collection[str], try_files: Callable[[], ReloadedPlugins]
+) -> ReloadedPlugins:
+    reloaded, caller = _run_trial(loader, try_files), host.caller
+    _release_code(host, loader, names)
     try:
+        if reloaded is None:
+            return try_files()
         for name in names:
-            caller.call_with_timeout(partial(loader.load_tried, name), name, "import", limit)
-    except api.PluginError:
-        release()  # The next call imports the old version again.
+            caller.call_with_timeout(partial(loader.load_tried, name), name, "import", caller.limits.decision)
+    except api.SwarmlabError:
+        _release_code(host, loader, names)  # The next call imports the old version again.
         raise
+    return reloaded
+
+
+def _run_trial(loader: ReloadingLoader, try_files: Callable[[], ReloadedPlugins]) -> ReloadedPlugins | None:
+    """Try the files in a temporary process. Return None if they cannot run beside their old version."""
+    loader.begin_trial()
+    try:
+        return try_files()
+    except api.PluginError as error:
+        if _IN_USE.search(str(error)):
+            return None
+        raise
+    finally:
+        loader.end_trial()
+
+
+def _release_code(host: Host, loader: ReloadingLoader, names: Collection[str]) -> None:
+    registry, limit = host.registry, host.caller.limits.decision
+    specs = [(spec, False) for name, spec in registry.sources.plugins.items() if name in names]
+    specs += [(spec, True) for one, spec in registry.started_strategies if one.name in names]
+    work = partial(loader.release_code, specs, limit / api.SECOND)
+    try:
+        host.caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
+    except api.PluginError as error:  # The process has ended, which has released the code, too.
+        host.caller.add_fault(error)
 
 
 def _list_files(host: Host) -> Collection[str]:

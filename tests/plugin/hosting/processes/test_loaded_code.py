@@ -167,6 +167,31 @@ def test_a_failed_reload_leaves_no_thread_and_damages_no_file(running, fault):
     assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"1"
 
 
+LOCK = "import fcntl\nlock = open('lock', 'a')\nfcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)"
+HELD = {
+    "lock": LOCK,
+    "socket": "import socket as s\nif not hasattr(s, 'mine'): s.mine = s.socket(s.AF_UNIX); s.mine.bind('socket')",
+    "database": "import sqlite3\ndb = sqlite3.connect('db', timeout=0)\ndb.execute('begin exclusive')",
+}
+
+
+@pytest.mark.parametrize("held", HELD)
+def test_code_that_only_one_process_can_import_is_reloaded(running, held):
+    with running(HELD[held], "Path('used').write_text(V)") as reload:
+        assert reload() == ("a",)
+        Path("used").unlink()
+    assert Path("used").read_text() == "2"
+
+
+def test_code_with_a_lock_still_has_a_dry_run(running):
+    with running(LOCK.replace("lockf", "flock"), "Path('old').touch()") as reload:
+        Path("old").unlink()
+        Path("pack/a.py").write_text(Path("pack/a.py").read_text().replace("Path('old').touch()", "1 / 0"))
+        with pytest.raises(PluginError, match="ZeroDivisionError"):
+            reload()
+    assert Path("old").exists()
+
+
 def test_a_crash_in_the_dry_run_spares_the_running_code(running):
     with running("", "if V == '2': os._exit(1)") as reload, pytest.raises(PluginError, match="swarmlab_score"):
         reload()
