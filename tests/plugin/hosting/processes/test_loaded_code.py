@@ -11,7 +11,7 @@ import pytest
 
 from swarmlab.api import SECOND, PluginError, UnknownPlugin
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
-from swarmlab.plugin import FaultPolicy, Host
+from swarmlab.plugin import FaultPolicy, Group, Host
 from swarmlab.plugin.hosting.processes.plugin_process import CallLimits, PluginProcess
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
@@ -261,6 +261,27 @@ def test_a_worker_thread_waits_for_the_exit_of_a_copy(tmp_path):
 def test_a_slow_library_does_not_fail_the_trial(running):
     with running("if not hasattr(time, 'is_warm'): time.is_warm = time.sleep(2.2)") as reload:
         assert reload() == ("a",)
+
+
+def test_a_trial_gets_the_time_of_the_first_import_but_not_of_exit_handlers(tmp_path):
+    (clock := tmp_path / "clock").write_text("")
+    start = f"import atexit, os\nos.truncate('{clock}', 3)\natexit.register(os.truncate, '{clock}', 9)\n"
+    (file := tmp_path / "a.py").write_text(f"{start}from swarmlab.plugin import hookimpl\n{PLUGIN}")
+    with closing(PluginProcess(lambda: clock.stat().st_size * SECOND)) as process:
+        process.load_plugin(str(file))
+        process.release_code([(str(file), False)], 60)
+        process.begin_trial()
+        try:
+            assert process.run(process._trial._seconds_left, lambda: (9 + 5) * SECOND) == 5 + 3
+        finally:
+            process.end_trial()
+
+
+def test_a_view_of_another_class_gets_no_formula(tmp_path):
+    (file := tmp_path / "a.py").write_text(f"from swarmlab.plugin import hookimpl\nDIVISOR = 1{PLUGIN}")
+    with closing(PluginProcess(time.monotonic_ns)) as process:
+        plugin, _ = process.load_plugin(str(file))
+        assert plugin.swarmlab_score.find_remote().evaluate(Group(id="web"), object()) is None
 
 
 def test_a_trial_does_not_import_a_strategy_that_is_not_reloaded(tmp_path):

@@ -12,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from swarmlab.api import PluginError
 from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog, release_libraries
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER
 from swarmlab.plugin.hosting.processes.process_connection import ProcessConnection
+from swarmlab.plugin.hosting.processes.process_exit import _OpenFiles
 
 pytestmark = pytest.mark.slow
 
@@ -173,6 +175,21 @@ def test_a_handler_that_never_returns_is_waited_for_once(tmp_path, waits, caplog
     load(file, OWN_FILES)
     assert waits == [5, 0.2, 5, 5]
     assert caplog.text.count("exit handler still ran after 5 s") == 1
+
+
+@pytest.mark.parametrize(("end", "why"), [("os._exit(9)", "code 9"), ("os.kill(os.getpid(), 15)", "SIGTERM|signal 15")])
+def test_an_exit_code_is_told_from_a_signal(end, why, tmp_path):
+    (file := tmp_path / "mine.py").write_text(
+        PLUGIN.format(f"import signal; signal.signal(15, signal.SIG_DFL); {end}", "pass")
+    )
+    with pytest.raises(PluginError, match=why):
+        load(file, OWN_FILES)
+
+
+def test_the_standard_streams_stay_open_for_later_finalizers(tmp_path):
+    with open(1, "w", closefd=False) as out, open(2, "w", closefd=False) as errors, (tmp_path / "own").open("w") as own:
+        _OpenFiles([out, errors, own])
+        assert [out.closed, errors.closed, own.closed] == [False, False, True]
 
 
 def test_confined_code_gets_no_time_to_exit(tmp_path, waits):
