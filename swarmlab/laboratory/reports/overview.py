@@ -36,6 +36,8 @@ from swarmlab.laboratory.traces.notes import (
 T = TypeVar("T")
 
 MOST_NOTES = 3
+#: From this many rows on, a table of several candidates takes the room of one note, so that all fits a terminal.
+_LONG_TABLE = 7
 #: Fields of `MetricChange` that have the unit of the metric.
 _AMOUNTS = ("baseline", "candidate", "difference", "low", "high")
 #: Most accounts, and most users, whose waits have a row.
@@ -88,7 +90,9 @@ def to_overview(report: TrialReport) -> ReportOverview:
     caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
     caption += plan.describe_platform()
     caption += f"; candidates: {common}" if common else ""
-    return _create(report, _write_headline(report), [*_list_rows(report)], caption, notes)
+    rows = list(_list_rows(report))
+    is_long = len(report.comparisons) > 1 and len(rows) >= _LONG_TABLE
+    return _create(report, _write_headline(report), rows, caption, notes, MOST_NOTES - 1 if is_long else MOST_NOTES)
 
 
 def _with_short_names(report: TrialReport) -> tuple[TrialReport, str]:
@@ -127,11 +131,16 @@ def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
 
 
 def _create(
-    report: TrialReport, headline: Sequence[str], rows: Sequence[ResultRow], caption: str, notes: Sequence[str]
+    report: TrialReport,
+    headline: Sequence[str],
+    rows: Sequence[ResultRow],
+    caption: str,
+    notes: Sequence[str],
+    most_notes: int = MOST_NOTES,
 ) -> ReportOverview:
     arms = [*(arm.name for arm in report.plan.baselines), *(one.candidate for one in report.comparisons)]
     return ReportOverview(
-        headline, arms, rows, caption, notes[:MOST_NOTES], len(notes[MOST_NOTES:]), report.plan.baseline_count
+        headline, arms, rows, caption, notes[:most_notes], len(notes[most_notes:]), report.plan.baseline_count
     )
 
 
