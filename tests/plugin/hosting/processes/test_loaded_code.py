@@ -264,7 +264,7 @@ def test_a_slow_library_does_not_fail_the_trial(running):
 
 
 def test_a_trial_gets_the_time_of_the_first_import_but_not_of_exit_handlers(tmp_path):
-    (clock := tmp_path / "clock").write_text("")
+    (clock := tmp_path / "clock").write_text("x")  # Its size is the time.
     start = f"import atexit, os\nos.truncate('{clock}', 3)\natexit.register(os.truncate, '{clock}', 9)\n"
     (file := tmp_path / "a.py").write_text(f"{start}from swarmlab.plugin import hookimpl\n{PLUGIN}")
     with closing(PluginProcess(lambda: clock.stat().st_size * SECOND)) as process:
@@ -272,7 +272,7 @@ def test_a_trial_gets_the_time_of_the_first_import_but_not_of_exit_handlers(tmp_
         process.release_code([(str(file), False)], 60)
         process.begin_trial()
         try:
-            assert process.run(process._trial._seconds_left, lambda: (9 + 5) * SECOND) == 5 + 3
+            assert process.run(process._trial._seconds_left, lambda: (9 + 5) * SECOND) == 5 + (3 - 1)
         finally:
             process.end_trial()
 
