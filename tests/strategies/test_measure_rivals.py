@@ -61,5 +61,5 @@ def test_a_report_names_the_objective_for_its_metric(flags, hint, capsys, monkey
 def test_an_arm_of_another_version_gets_no_hint(ref, hints):
     arm = SimpleNamespace(strategy="optimal", label="optimal", parameters={}, ref=ref)
     aim = SimpleNamespace(names=["nodes_used"])
-    comparison = SimpleNamespace(effects=(), aim=aim, candidate="new", verdict="worse", by_baseline=())
+    comparison = SimpleNamespace(effects=(), aim=aim, candidate="new", basis="", verdict="worse", by_baseline=())
     assert len(list(_suggest_objectives(comparison, {"new": arm}))) == hints

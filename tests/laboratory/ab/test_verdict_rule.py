@@ -263,7 +263,7 @@ def test_a_strategy_for_other_machines_is_judged_by_the_aim_of_the_baseline():
     assert "fgd has the objective fragmentation_gpu, which these runs lack" in describe_aim(found)
 
 
-@pytest.mark.parametrize(("first_gain", "seeds", "verdict"), [(1, 10, "better"), (11, 30, "better"), (31, 30, "worse")])
+@pytest.mark.parametrize(("first_gain", "seeds", "verdict"), [(1, 30, "better"), (11, 30, "better"), (31, 30, "worse")])
 def test_the_price_ends_no_comparison_early(first_gain, seeds, verdict):
     def change(seed, old):
         is_gain = seed >= first_gain and (first_gain == 1 or seed % 2)

@@ -190,3 +190,10 @@ def test_many_arms_have_short_cells_on_the_dashboard(report, monkeypatch, arms, 
 
 def test_a_name_is_no_formula_in_markdown():
     assert r"| \$x\$ |" in markdown_of(a_report(judge("$x$", imbalance_cpu=0.1)))
+
+
+def test_exposure_from_nearly_none_changes_by_a_difference():
+    pairs = [({"exposed_node": 1e-4}, {"exposed_node": 0.8 + 0.01 * (-1) ** seed}) for seed in range(12)]
+    comparison = compare_arms("a", pairs, seen=[12], planned=12, rules=ComparisonRules())
+    [row] = to_overview(a_report(comparison)).rows
+    assert row.cells[1].change.startswith("+80 ")
