@@ -1,5 +1,6 @@
 """Prints the results of `ab`."""
 
+import re
 import shutil
 import sys
 import textwrap
@@ -29,6 +30,7 @@ from swarmlab.laboratory.reports.report_text import (
     winner_lines,
 )
 
+_NO_BREAK = "\N{NO-BREAK SPACE}"
 #: {verdict: its mark, where a word would not fit}
 _MARKS = {BETTER: "✓", "passed": "✓", WORSE: "✗", "failed": "✗", INCONCLUSIVE: "?", SAME: "="}
 #: {verdict: its colour}
@@ -115,11 +117,17 @@ def _list_verdicts(comparisons: Sequence[Comparison], width: int) -> list[str]:
     return [f"verdict: {verdict} for {join_texts(own)}" for verdict, own in names.items()]
 
 
+def wrap_with_units(text: str, width: int) -> list[str]:
+    """Return the lines of a text. A number stays on one line with its unit, as in "39.8 %"."""
+    joined = re.sub(r"(?<=[0-9]) (?=%|[A-Za-z]{1,3}\b)", _NO_BREAK, text)
+    return [line.replace(_NO_BREAK, " ") for line in textwrap.wrap(joined, width, break_on_hyphens=False)]
+
+
 def _print_overview(overview: ReportOverview, *, has_details: bool) -> None:
     width = _find_width()
 
     def print_text(text: str, style: str = "") -> None:
-        for line in textwrap.wrap(printable(text), width, break_on_hyphens=False):
+        for line in wrap_with_units(printable(text), width):
             _print_styled([(line, style)])
 
     for line in overview.headline:
