@@ -58,6 +58,13 @@ def parse_duration(text: str) -> Duration:
     return Duration(sign * int(total))
 
 
+def check_duration_text(value: object, name: str) -> str:
+    """Return the Python argument `name` if it is a string. A number could mean seconds or nanoseconds."""
+    if not isinstance(value, str):
+        raise InvalidSpec(f"{name} is {value!r}, wanted: a string with a unit, such as '600s' or '1h30m'")
+    return value
+
+
 def parse_long_duration(text: str) -> Duration:
     """Parse a duration that may begin with days, such as `1d12h`."""
     days = re.fullmatch(r"([0-9]{1,5}(?:\.[0-9]+)?)d([0-9].*)?", text)

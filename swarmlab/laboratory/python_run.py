@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_long_duration
+from swarmlab.api.quantities import check_duration_text, parse_long_duration
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.trial_folder import load_runs
 from swarmlab.laboratory.experiment.conditions import ExperimentInputs
@@ -106,10 +106,11 @@ def to_inputs(
         workload=to_path_text(workload, "workload"),
         cluster=to_path_text(cluster or "", "cluster"),
         platform=platform,
-        preemption_cost=parse_preemption_cost(preemption_cost),
+        preemption_cost=parse_preemption_cost(check_duration_text(preemption_cost, "preemption_cost")),
         limits=CandidateLimits(in_process=True),
     )
-    return replace(inputs, **{name: parse_long_duration(text) for name, text in durations.items()})
+    parsed = {name: parse_long_duration(check_duration_text(text, name)) for name, text in durations.items()}
+    return replace(inputs, **parsed)
 
 
 def to_parameters(given: Mapping[str, Any] | None) -> dict[str, str]:

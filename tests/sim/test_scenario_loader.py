@@ -32,7 +32,7 @@ def _error(folder: Path, text: str) -> str:
         load_scenario(path)
     message = str(refusal.value)
     assert message.startswith(f"scenario {path}: ")
-    return message.removeprefix(f"scenario {path}: ")
+    return message.removeprefix(f"scenario {path}: ").partition("\nA minimal scenario")[0]
 
 
 @pytest.mark.parametrize("head", ["", "version: '3'\n", "x-shared: {}\n"])
@@ -128,8 +128,8 @@ def test_yaml_errors_name_the_line(tmp_path: Path) -> None:
         ("replicas: 2", "labels: {a: b, c: []}", "Expected `str`, got `array` - at `$.services.web.labels.c`"),
         ("count: 2", "count: 100000000", "nodes[0]: 100,000,000 nodes, wanted at most 1,000,000"),
         ("at: 10s, ", "", "Object missing required field `at` - at `$.events[0]`"),
-        ("at: 10s", "at: 10", "Expected `str`, got `int` - at `$.events[0].at`"),
-        ("until: 20s", "until: 20", "Expected `str`, got `int` - at `$.until`"),
+        ("at: 10s", "at: 10", "Expected `str`, got `int` - at `$.events[0].at`; a time needs a unit, as in 30s"),
+        ("until: 20s", "until: 20", "Expected `str`, got `int` - at `$.until`; a time needs a unit, as in 30s"),
         ("stop: w1", "stop: w1, start: w2", "events[0]: at 10s: wanted exactly one action, found stop, start"),
         (", stop: w1", "", "events[0]: at 10s: wanted exactly one action, found none"),
         ("at: 10s", "at: 10x", "events[0].at: '10x', wanted: a span such as 1h30m, 10s or 500ms"),
@@ -248,3 +248,26 @@ def test_error_has_the_impossible_event(tmp_path: Path, event: str, message: str
 
 def test_the_description_is_optional(tmp_path: Path) -> None:
     assert load_scenario(_write(tmp_path, "until: 1s")).description == ""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "end"),
+    [
+        ("at:", "time:", "did you mean at?"),
+        ("stop:", "recover:", "did you mean start?"),
+        ("stop:", "undrain:", "did you mean activate?"),
+        ("until", "duration", "did you mean until?"),
+        ("stop: w1", "deploy: {a.b: {replica: 1}}", "did you mean replicas?"),
+        ("stop: w1", "join: {name: x, replica: 1}", "the keys here are: name, count"),
+        ("stop:", "duration:", "the keys here are: at, stop"),
+    ],
+)
+def test_only_keys_of_the_same_object_are_suggested(tmp_path: Path, old: str, new: str, end: str) -> None:
+    assert f"; {end}" in _error(tmp_path, GOOD.replace(old, new))
+
+
+@pytest.mark.parametrize("text", ["", "[", "nodes: 3", "until: soon"])
+def test_an_error_ends_with_a_valid_scenario(tmp_path: Path, text: str) -> None:
+    with pytest.raises(InvalidSpec) as refusal:
+        load_scenario(_write(tmp_path, text))
+    assert len(load_scenario(_write(tmp_path, str(refusal.value).partition("all keys):")[2])).events) == 2

@@ -412,12 +412,15 @@ def _title(data: LiveFrame, width: int) -> RenderableType:
 
 
 def _fitting_lines(hint: str, width: int) -> list[str]:
-    """Return a hint, on several lines if its commands do not fit on one."""
+    """Return a hint, on several lines if needed. It breaks between commands first, then before a remark."""
     indent = hint[: len(hint) - len(hint.lstrip())]
     lines: list[str] = []
     for command in hint.strip().split("; "):
         if lines and len(lines[-1]) + 2 + len(command) <= width:
             lines[-1] += f"; {command}"
-        else:
+        elif len(indent + command) <= width:
             lines.append(indent + command)
+        else:
+            for part in re.split(r" +(?=\(|# )", command):
+                lines += textwrap.wrap(indent + part, max(width, 1), break_on_hyphens=False)
     return lines

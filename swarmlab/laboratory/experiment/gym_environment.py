@@ -15,7 +15,7 @@ from gymnasium.spaces import Box, Dict, Discrete, MultiBinary
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_long_duration
+from swarmlab.api.quantities import check_duration_text, parse_long_duration
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.meters.load_series import resources_of
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY, ESTIMATES, find_metric, parse_measures
@@ -109,7 +109,7 @@ class PlacementEnvironment(gymnasium.Env[Any, np.int64]):
             strategy=SteppedPolicy.name,
             plugins=with_default_plugins(plugins),
             parameters=settings or {},
-            horizon=parse_long_duration(horizon),
+            horizon=parse_long_duration(check_duration_text(horizon, "horizon")),
             metrics=(measure.name,),
         )
         self._catalog = load_installed()

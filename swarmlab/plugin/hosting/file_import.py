@@ -380,6 +380,8 @@ def import_file(path: str) -> ModuleType:
         folder = file.parent
         if file.name == INIT and folder.is_dir():
             raise PluginError(str(folder), "", f"is no package; add an {INIT}{suggest_files(path)}")
+        if "," in path:
+            raise PluginError(path, "", "there is no such file; where a flag takes several, repeat the flag")
         near = get_close_matches(file.name, sorted(p.name for p in folder.glob("*.py")), n=3) if folder.is_dir() else []
         raise PluginError(path, "", f"there is no such file{did_you_mean([str(folder / name) for name in near])}")
     if file.suffix != ".py":

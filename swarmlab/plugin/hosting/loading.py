@@ -511,6 +511,8 @@ def look_up(name: str, table: Mapping[str, Any], what: str, catalog: Catalog) ->
     if name in table:
         return table[name]
     near = get_close_matches(name, table, n=3, cutoff=0.6)
+    if any(part.strip() in table for part in name.split(",")) and "," in name:
+        raise UnknownPlugin(name, f"wanted one {what}, not a list; where a flag takes several, repeat the flag", near)
     hint = did_you_mean(near)
     broken = "".join(f"; {point} could not be loaded: {why}" for point, why in catalog.broken.items())
     broken += "".join(f"; {point} was not loaded: {why}" for point, why in catalog.left_out.items())

@@ -6,7 +6,7 @@ from difflib import get_close_matches
 from functools import partial
 from itertools import permutations
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 import yaml
@@ -37,6 +37,22 @@ _STACK_HINT = (
     "; this looks like a stack file, which --workload takes. Wanted a scenario, with `nodes`, `until` "
     "and services such as `web: {replicas: 4, cpus: 0.5}`; see 'swarmlab help scenario-files'"
 )
+_EXAMPLE = """
+A minimal scenario ('swarmlab help scenario-files' lists all keys):
+  nodes: [{name: w, count: 3, cpus: 4, memory: 8GiB}]
+  services: {web: {replicas: 6, cpus: 0.5}}
+  events:
+    - {at: 30s, stop: w1}
+    - {at: 2m, start: w1}
+  until: 5m"""
+#: {word of other tools: the keys for it}
+_SYNONYMS = {
+    **dict.fromkeys(("time", "when"), ("at",)),
+    **dict.fromkeys(("duration", "horizon", "end"), ("until",)),
+    **dict.fromkeys(("fail", "crash", "down"), ("stop", "kill")),
+    **dict.fromkeys(("recover", "up"), ("start",)),
+    **dict.fromkeys(("undrain", "uncordon", "unpause"), ("activate",)),
+}
 
 #: As for `--cluster`.
 _MOST_NODES = 1_000_000
@@ -147,19 +163,19 @@ def load_scenario(path: Path) -> Scenario:
     except OSError as error:
         raise api.InvalidSpec(f"scenario {path}: {error.strerror}") from error
     except (yaml.YAMLError, UnicodeError) as error:
-        raise api.InvalidSpec(f"scenario {path}: not YAML: {error}") from error
+        raise api.InvalidSpec(f"scenario {path}: not YAML: {error}{_EXAMPLE}") from error
     if document is None:
-        raise api.InvalidSpec(f"scenario {path}: the file is empty, wanted `nodes`, `services` and `until`")
+        raise api.InvalidSpec(f"scenario {path}: the file is empty, wanted `nodes`, `services` and `until`{_EXAMPLE}")
     try:
         scenario = msgspec.convert(document, Scenario)
     except msgspec.ValidationError as error:
-        hint = _STACK_HINT if _looks_like_stack(document) else _suggest_edit(str(error))
+        hint = _STACK_HINT if _looks_like_stack(document) else _suggest_edit(str(error)) + _EXAMPLE
         raise api.InvalidSpec(f"scenario {path}: {_name_keys(str(error), document)}{hint}") from error
     for place, check in _checks(scenario):
         try:
             check()
         except api.InvalidSpec as error:
-            raise api.InvalidSpec(f"scenario {path}: {place}: {error}") from error
+            raise api.InvalidSpec(f"scenario {path}: {place}: {error}{_EXAMPLE}") from error
     return scenario
 
 
@@ -201,12 +217,33 @@ def _looks_like_stack(document: object) -> bool:
 
 
 def _suggest_edit(error: str) -> str:
-    """Return a hint for a label without quotes, or with the known keys that are like an unknown one; else ""."""
+    """Return a hint for a label without quotes, a time without a unit, or an unknown key; else ""."""
     if re.search("Expected `str.*got `(int|float|bool)`.*label", error):
         return '; the value of a label is a string, so put it in quotes, as in {weight: "1"}'
-    unknown = re.search("unknown field `(.+?)`", error)
-    known = sorted({key for cls in ScenarioObject.__subclasses__() for key in cls.__struct_encode_fields__})
-    return api.did_you_mean(get_close_matches(unknown[1], known, cutoff=0.7)) if unknown else ""
+    if re.search(r"Expected `str.*got `(int|float)`.*\.(at|until|heartbeat|settle)`$", error):
+        return "; a time needs a unit, as in 30s"
+    unknown = re.search(r"unknown field `(.+?)`(?: - at `\$(.*)`)?", error)
+    if not unknown:
+        return ""
+    known = _list_keys(unknown[2] or "")
+    near = [key for key in _SYNONYMS.get(unknown[1], ()) if key in known]
+    near = near or get_close_matches(unknown[1], known, n=1, cutoff=0.8)
+    return api.did_you_mean(near) or f"; the keys here are: {', '.join(known)}"
+
+
+def _list_keys(path: str) -> list[str]:
+    """Return the keys of the object at a path of msgspec, such as `.events[0].deploy[...]`."""
+    fields = _find_fields(Scenario)
+    for key in re.findall(r"\.([\w-]+)", path):
+        fields = _find_fields(fields[key])
+    return list(fields)
+
+
+def _find_fields(annotation: object) -> dict[str, object]:
+    """Return {key: type} of the object in a type such as `tuple[NodeEntry, ...]`."""
+    if isinstance(annotation, type) and issubclass(annotation, ScenarioObject):
+        return {field.encode_name: field.type for field in msgspec.structs.fields(annotation)}
+    return next(filter(None, map(_find_fields, get_args(annotation))), {})
 
 
 def _checks(scenario: Scenario) -> Iterator[_Check]:

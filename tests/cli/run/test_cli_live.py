@@ -111,6 +111,13 @@ def test_events_are_sentences_and_steps_are_left_out(monkeypatch: pytest.MonkeyP
     ]
 
 
+def test_a_remark_that_does_not_fit_gets_its_own_line() -> None:
+    page, export = "In a browser: http://" + "x" * 45, "  export DOCKER_HOST=" + "y" * 45
+    frame = a_picture(a_view(a_node("w1")))
+    frame = frame._replace(hints=[f"{export}  # for the docker command"], page=[f"{page} (for Prometheus: /metrics)"])
+    assert drawn(frame, 80, 30)[1:5] == [page, "(for Prometheus: /metrics)", export, "  # for the docker command"]
+
+
 def test_long_hints_have_several_lines() -> None:
     hint = "  swarmlab service ps web; swarmlab node stop w4; swarmlab node start w4; swarmlab explain web.1"
     lines = drawn(a_picture(a_view(a_node("w1")))._replace(hints=[hint], page=["In a browser: x"]), 80, 30)
