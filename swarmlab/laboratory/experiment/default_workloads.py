@@ -9,7 +9,8 @@ from swarmlab.laboratory.experiment.conditions import ConflictingSettings, Exper
 from swarmlab.laboratory.experiment.instances import to_first_instance
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD
-from swarmlab.laboratory.traces.sources import as_pool
+from swarmlab.laboratory.traces.sources import as_pool, open_trace
+from swarmlab.laboratory.traces.task_jobs import TO_JOBS, is_task_list
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"
@@ -50,6 +51,19 @@ def with_workload(inputs: ExperimentInputs, arms: Sequence[LoadedArm]) -> Experi
     if any(one.plans_batches for one in arms):
         return replace(inputs, cluster=BATCH_CLUSTER, workload=BATCH_WORKLOAD)
     return replace(inputs, cluster=CLUSTER, workload=WORKLOAD)
+
+
+def with_jobs_for_all(inputs: ExperimentInputs, arms: Sequence[LoadedArm]) -> ExperimentInputs:
+    """Return the inputs with a task list as jobs, if otherwise only some arms would run it so."""
+    needs_jobs = [bool(one.arm.queue) or one.has_speeds for one in arms]
+    if all(needs_jobs) or not any(needs_jobs):
+        return inputs
+    try:
+        cluster = to_first_instance(inputs.cluster or arms[0].arm.cluster)
+        trace = open_trace(to_first_instance(inputs.workload), cluster=cluster)
+    except (api.NotFound, api.InvalidSpec):
+        return inputs  # Its first run reports that, with the exit code of a failed run.
+    return replace(inputs, workload=f"{inputs.workload} | {TO_JOBS}") if is_task_list(trace) else inputs
 
 
 def _as_pool(workload: str) -> str:

@@ -39,6 +39,7 @@ class LoadedArm(NamedTuple):
     aim: str | None = None
     moves_tasks: bool = False
     switches_machines: bool = False
+    has_speeds: bool = False
     #: Whether its strategy searches for a plan of all waiting tasks.
     plans_batches: bool = False
     #: Settings of the rebalancer.
@@ -144,6 +145,7 @@ def read_arm(arm: Arm, run: Run, host: Host) -> LoadedArm:
         aim=host.strategy.aim,
         moves_tasks=can_move(host, settings),
         switches_machines=bool(host.hooks.powers),
+        has_speeds=bool(host.hooks.speeds),
         plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
         settings=settings,
         moving_plugins=host.registry.moving_plugins,

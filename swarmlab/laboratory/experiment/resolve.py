@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from swarmlab.laboratory.experiment.conditions import Conditions, ConflictingSettings, ExperimentInputs
-from swarmlab.laboratory.experiment.default_workloads import with_workload
+from swarmlab.laboratory.experiment.default_workloads import with_jobs_for_all, with_workload
 from swarmlab.laboratory.experiment.instances import to_first_instance
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, read_arm
 from swarmlab.laboratory.experiment.platforms.platform_choice import check_docker_arms, explain_fallback, with_placer
@@ -31,7 +31,7 @@ def resolve(
     """
     arms = [*baselines, *candidates]
     if baselines:
-        inputs = with_workload(inputs, arms)
+        inputs = with_jobs_for_all(with_workload(inputs, arms), arms)
     _check_sites([one.arm.cluster or inputs.cluster for one in arms if one.arm.is_site_model])
     profile, fallback = source, ""
     if inputs.platform:

@@ -7,7 +7,7 @@ from swarmlab.laboratory.experiment.platforms.profiles import choose_profile
 from swarmlab.laboratory.experiment.power.machine_labels import check_machines, needs_meter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.trace import STACK_SERVICES, is_service
+from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, STACK_SERVICES, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.moves import MOVE_TIMEOUT
 
@@ -57,11 +57,34 @@ def check_trace(run: Run, trace: Trace, host: Host) -> list[str]:
     _refuse_uncalled_hooks(host, "swarmlab_power", "swarmlab_measure")
     notes = check_machines(trace.machines, host)
     if not trace.jobs and (what := _find_need_for_jobs(run, host, has_meter=needs_meter(trace, host))):
-        raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the transform `| jobs`")
+        wanted = "a log of jobs, or the transform `| jobs` (`| jobs:per=task` for independent tasks)"
+        if (trace.lifetime == ENDLESS).all():
+            wanted = "a log of jobs, or tasks with run times"
+        raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: {wanted}")
     is_about_moves = run.rebalance or run.move_time or find_settings(run.parameters, host)
     if is_about_moves and not any(map(is_service, trace.kinds)):
         raise api.InvalidSpec(
             f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the transform `| services`"
+        )
+    return [*notes, *_describe_idle_speeds(trace, host)]
+
+
+def _describe_idle_speeds(trace: Trace, host: Host) -> list[str]:
+    """Return notes about the tasks and machines on which a model of speeds has no effect."""
+    notes, options = [], host.hooks.options
+    if host.hooks.speeds and (others := int(((trace.job == NO_JOB) & (trace.lifetime != ENDLESS)).sum())):
+        notes.append(f"Tasks outside jobs, which run at speed 1 on any machine: {others:,}")
+    if not {"speed.domain", "speed.label"} <= options.keys() or any(job.max_size for job in trace.jobs):
+        return notes
+    domain, label = (str(options[f"speed.{name}"]).removeprefix("node.labels.") for name in ("domain", "label"))
+    keys = {key for machine in trace.machines for key in machine.labels}
+    has_speeds = any(key == label or key.startswith(f"{label}.") for key in keys)
+    has_gangs = (trace.job != NO_JOB).sum() > len(trace.jobs)
+    has_racks = len({machine.labels.get(domain) for machine in trace.machines}) > 1
+    if not has_speeds and not (has_gangs and has_racks):
+        notes.append(
+            f"The plugin speed has no effect: no machine has the label {label}, and no job can span racks. "
+            f"Give the machines a column speed or mips, or a label as in 4x1cpu/4GiB@{label}=2"
         )
     return notes
 

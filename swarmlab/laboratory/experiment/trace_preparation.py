@@ -15,7 +15,7 @@ from swarmlab.laboratory.experiment.players.admission import find_rejected
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.player import PreparedTrace
 from swarmlab.laboratory.experiment.players.started_tasks import find_started
-from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
+from swarmlab.laboratory.experiment.players.trace_objects import job_labels, node_of, task_spec, to_placed_job
 from swarmlab.laboratory.experiment.players.trace_player import AFTER
 from swarmlab.laboratory.experiment.run_checks import check_times, check_trace
 from swarmlab.laboratory.experiment.run_notes import describe_unused_input
@@ -34,13 +34,17 @@ from swarmlab.laboratory.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.laboratory.traces.job_shapes import shape_for_machines
 from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
+from swarmlab.laboratory.traces.sources import apply_transform
 from swarmlab.laboratory.traces.start_nodes import redeploy
+from swarmlab.laboratory.traces.task_jobs import TASK_LIST, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, JobNode
 
 
 def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
     """Return the trace with all that follows from a resolved run. `notes` are about its files. Raises InvalidSpec."""
+    if run.queue or host.hooks.speeds:
+        trace, notes = _with_task_jobs(trace, notes)
     unmodelled: Sequence[str] = ()
     if trace.jobs and trace.machines and SLURM_SITE in trace.machines[0].labels:
         from swarmlab.laboratory.traces.slurm_site import bind_to_site, list_unmodelled  # Most runs can save this.
@@ -70,6 +74,14 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
     prepared = _admit_tasks(run, trace, host, notes)
     doubts = (*trace.about.get("doubts", ()), *report.about().get("doubts", ()), *prepared.doubts)
     return prepared._replace(doubts=doubts, unmodelled=unmodelled, names_nodes=given_start is not None)
+
+
+def _with_task_jobs(trace: Trace, notes: Sequence[Note]) -> tuple[Trace, Sequence[Note]]:
+    """Return a task list as jobs, with a note. Any other trace stays as it is."""
+    if is_task_list(trace):
+        text = "Each task runs as a job of its own, and queues know its true run time"
+        return apply_transform(trace, TO_JOBS), [*notes, Note(NoteCode.INPUT, text)]
+    return trace, notes
 
 
 def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
@@ -105,6 +117,8 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     needs_node[list(started)] = False
     rejected = find_rejected(trace, specs, needs_node, nodes, host)
     fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
+    if host.hooks.speeds and TASK_LIST in trace.about and not elastic:
+        fastest = _with_best_speed(trace, rejected.mask, host)
     end = _plan_duration(run, fastest, rejected.mask)
     if not run.horizon:
         end = _with_settling(end, run, trace, profile, has_start=bool(started))
@@ -124,6 +138,24 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     return PreparedTrace(
         trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes, profile
     )._replace(rollouts=rollouts)
+
+
+def _with_best_speed(trace: Trace, rejected: NDArray[np.bool_], host: Host) -> Trace:
+    """Return a task list that ends no later than its run: only the longest job takes time, on its fastest machine.
+
+    A length in instructions can be a thousand times the run time, and an idle rest would dilute the means over time.
+    """
+    lengths = np.where(rejected | (trace.job == NO_JOB), 0, trace.lifetime)
+    longest = int(lengths.argmax())
+    if lengths[longest] <= 0:
+        return trace
+    job = trace.jobs[trace.job[longest]]
+    labels = job_labels(trace.kinds[trace.kind[longest]], job)
+    nodes = [JobNode(name=machine.name, labels=machine.labels, tasks=1) for machine in trace.machines]
+    speed = max(host.speed(to_placed_job(job, labels, [node], 1)) for node in nodes)
+    lifetimes = np.minimum(trace.lifetime, 0)
+    lifetimes[longest] = lengths[longest] / max(speed, 1)
+    return replace(trace, lifetime=lifetimes)
 
 
 def _with_settling(

@@ -111,7 +111,7 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
             found, samples = _with_usage(found, samples), []
             if cluster and not found.machines and piece.startswith("failures"):
                 found = replace(found, machines=open_cluster(cluster, seed).machines)
-            found = _transform(found, piece, seed, place)
+            found = apply_transform(found, piece, seed, place)
         elif isinstance(source := _read_source(piece, seed, place), Trace):
             found = source if found is None else _join_sources(found, source)
         else:
@@ -408,7 +408,8 @@ def _locate(text: str) -> tuple[str, Path, str]:
     )
 
 
-def _transform(trace: Trace, text: str, seed: int, place: int) -> Trace:
+def apply_transform(trace: Trace, text: str, seed: int = 0, place: int = 0) -> Trace:
+    """Return the trace after one transform. `seed` and its `place` in the workload determine random choices."""
     from swarmlab.laboratory.traces.transforms import STEPS
 
     word, _, rest = text.partition(":")

@@ -29,6 +29,7 @@ from swarmlab.laboratory.traces.elastic_jobs import ELASTIC_SETTINGS, make_elast
 from swarmlab.laboratory.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
 from swarmlab.laboratory.traces.machines import parse_machines
 from swarmlab.laboratory.traces.start_nodes import redeploy
+from swarmlab.laboratory.traces.task_jobs import split_batches
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
@@ -209,6 +210,8 @@ def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
 
 def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     """Make a job of each batch without one, apart from replicas. Its tasks get the lifetime of the first one."""
+    if settings["per"] == "task":
+        trace = split_batches(trace)
     replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
     tasks = np.flatnonzero((trace.job == NO_JOB) & ~replicas)
     if not len(tasks):
@@ -242,6 +245,12 @@ def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     job[tasks], lifetime[tasks] = number + len(trace.jobs), lifetimes[number]
     node = np.where(job == NO_JOB, trace.node, NO_NODE)
     return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime, node=node)
+
+
+def _check_job_unit(text: str) -> str:
+    if text not in ("batch", "task"):
+        raise ValueError("batch or task")
+    return text
 
 
 def _with_details(job: TraceJob, **changes: str) -> TraceJob:
@@ -437,6 +446,7 @@ STEPS: dict[str, TraceTransform] = {
             Setting("accounts", count, "0", "number of accounts, among which the users are divided; 0: none"),
             Setting("qos", count, "0", "number of QOS levels, drawn for each job; 0: none"),
             Setting("cancel-after", parse_lifetime, "", "wait after which a job is cancelled (distribution)"),
+            Setting("per", _check_job_unit, "batch", "batch: its tasks start together; task: each task is a job"),
         ),
         _to_jobs,
     ),

@@ -189,7 +189,7 @@ def test_a_queue_cannot_set_its_own_speed(table, plugin):
 
 @pytest.mark.parametrize("setting", [{"plugins": ["speed"]}, {"checkpoint": "1m"}])
 def test_models_need_jobs(setting):
-    for workload, cluster in (("poisson:tasks=2", "1x2cpu/8GiB"), (ROOT / "examples/scenarios/rejoin.yml", "")):
+    for workload, cluster in (("services:count=2", "1x2cpu/8GiB"), (ROOT / "examples/scenarios/rejoin.yml", "")):
         with pytest.raises(InvalidSpec, match=r"has no jobs for (the plugin speed|checkpoints)"):
             run_workload(workload, cluster, **setting)
 

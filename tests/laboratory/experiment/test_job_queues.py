@@ -263,7 +263,7 @@ def test_mistakes_of_a_queue_are_named(statement, message, table):
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        ("sim run --workload poisson --queue easy", "has no jobs for the queue easy, wanted: a log of jobs"),
+        ("sim run --workload services --queue easy", "has no jobs for the queue easy, wanted: a log of jobs"),
         ("sim run --workload poisson|jobs --queue eazy", "there is no queue of that name; did you mean easy"),
         ("sim run --workload poisson|jobs --queue plugins/gang.py", "gang: is no queue, wanted: a function"),
         ("sim run --workload poisson|jobs --plugin queue-easy", "is a queue, wanted: with --queue"),

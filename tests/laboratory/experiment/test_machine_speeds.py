@@ -1,0 +1,139 @@
+"""Task lists on machines of different speeds, against the textbook algorithms."""
+
+import json
+import random
+
+import numpy as np
+import pytest
+from command_line import run_command
+from docs.manual import ROOT
+
+from swarmlab.api import InvalidSpec
+from swarmlab.laboratory.python_run import run_workload
+
+HEAD = "arrival,cpus,lifetime"
+FAST = "2x1cpu/1GiB@speed=4"
+SIZES = (12, 20, 30, 40, 50, 60, 80, 100, 120, 150, 200, 250, 300, 400, 500, 600, 800, 1000, 1500, 2000)
+
+
+def map_in_batch(lengths, speeds, choose):
+    """Return the makespan of Min-Min or Max-Min. Each step recomputes all completion times."""
+    times, ready = np.divide.outer(lengths, speeds), np.zeros(len(speeds))
+    while len(times):
+        ends = times + ready
+        task = choose(ends.min(axis=1))
+        ready[ends[task].argmin()] = ends[task].min()
+        times = np.delete(times, task, axis=0)
+    return ready.max()
+
+
+def serve_in_order(lengths, speeds):
+    ready = [0.0] * len(speeds)
+    for length in lengths:
+        machine = ready.index(min(ready))
+        ready[machine] += length / speeds[machine]
+    return max(ready)
+
+
+@pytest.mark.parametrize("policy", ["min_min", "max_min", "fcfs"])
+@pytest.mark.parametrize("size", [pytest.param(size, marks=[pytest.mark.long] * (size > 20)) for size in SIZES])
+def test_makespans_are_those_of_the_textbook(table, size, policy):
+    rng = random.Random(size)
+    lengths = rng.sample(range(1000, 900_000), size)
+    speeds = rng.sample(range(100, 4000), rng.randint(2, 10))
+    tasks = table(HEAD, *(f"0,1,{length}" for length in lengths))
+    cluster = "+".join(f"1x1cpu/1GiB@speed={speed}" for speed in speeds)
+    queue = policy if policy == "fcfs" else ROOT / f"examples/policies/{policy}.py"
+    result = run_workload(tasks, cluster, plugins=["speed"], queue=queue, seed=size, skip_estimates=True)
+    if policy == "fcfs":
+        # At first all machines are idle, and the seed breaks that tie.
+        order = [int(job.nodes.rpartition("-")[2]) - 1 for job in result.jobs[: len(speeds)]]
+        assert sorted(order) == list(range(len(speeds)))
+        wanted = serve_in_order(lengths, [speeds[machine] for machine in order])
+    else:
+        wanted = map_in_batch(lengths, speeds, np.argmin if policy == "min_min" else np.argmax)
+    assert result.metrics["makespan_seconds"] == pytest.approx(wanted, rel=1e-6)
+
+
+@pytest.mark.parametrize(("policy", "ends"), [("min_min", [10, 20, 40, 110]), ("max_min", [30, 20, 30, 110])])
+def test_the_examples_use_each_cpu_and_map_later_arrivals(table, policy, ends):
+    tasks = table(HEAD, "0,1,40", "0,1,80", "0,1,120", "100,1,40")
+    queue = ROOT / f"examples/policies/{policy}.py"
+    result = run_workload(tasks, "1x2cpu/1GiB@speed=4+1x1cpu/1GiB", plugins=["speed"], queue=queue)
+    assert [job.end_seconds for job in result.jobs] == ends
+
+
+@pytest.mark.parametrize(("plugins", "queue", "end"), [(["speed"], "", 75), (["speed"], "sjf", 75), ([], "sjf", 300)])
+def test_a_count_is_no_gang(table, plugins, queue, end):
+    result = run_workload(table(f"{HEAD},count", "0,1,100,5"), FAST, plugins=plugins, queue=queue)
+    assert [(job.tasks, job.requested_seconds) for job in result.jobs] == [(1, 100)] * 5
+    assert result.metrics["makespan_seconds"] == end
+    assert any("Each task runs as a job" in note for note in result.notes)
+
+
+def test_a_run_on_fast_machines_has_no_idle_rest(table):
+    tasks = table(HEAD, "0,1,40000", "0,1,40000", "0,9,900000")
+    result = run_workload(tasks, "2x1cpu/1GiB@speed=1000", plugins=["speed"])
+    assert 39 < result.at[-1] <= 40
+
+
+@pytest.mark.parametrize("policy", ["min_min", "max_min"])
+def test_the_examples_skip_machines_that_are_too_small(table, policy):
+    tasks, queue = table(f"{HEAD},memory", "0,2,10,1MiB", "0,1,10,2GiB"), ROOT / f"examples/policies/{policy}.py"
+    result = run_workload(tasks, f"{FAST}+1x3cpu/4GiB", plugins=["speed"], queue=queue)
+    assert [job.end_seconds for job in result.jobs] == [10, 10]
+
+
+def test_gangs_stay_beside_tasks(table):
+    tasks = table(f"job,{HEAD},count", "a,0,1,100,2") + " + " + table(f"{HEAD},count", "0,1,100,3", name="more.csv")
+    assert sorted(job.tasks for job in run_workload(f"{tasks} | jobs:per=task", FAST).jobs) == [1, 1, 1, 2]
+    notes = run_workload(tasks, FAST, plugins=["speed"]).notes
+    assert "Tasks outside jobs, which run at speed 1 on any machine: 3" in notes
+    with pytest.raises(InvalidSpec, match="batch or task"):
+        run_workload(f"{tasks} | jobs:per=row", FAST)
+
+
+@pytest.mark.parametrize(
+    ("transform", "cluster", "is_idle"),
+    [
+        ("", FAST, False),
+        ("", "2x1cpu/1GiB@speed.bert=2", False),
+        ("", "2x1cpu/1GiB@mips=2", True),
+        ("", "1x1cpu/1GiB@rack=a+1x1cpu/1GiB@rack=b", True),
+        (" | jobs", "1x1cpu/1GiB@rack=a+1x1cpu/1GiB@rack=b", False),
+        (" | jobs", "2x1cpu/1GiB@rack=a", True),
+        (" | jobs | elastic:max=4", "2x1cpu/1GiB", False),
+    ],
+)
+def test_the_plugin_reports_that_it_has_no_effect(table, transform, cluster, is_idle):
+    result = run_workload(table(f"{HEAD},count", "0,1,100,2") + transform, cluster, plugins=["speed"])
+    assert any("speed has no effect" in note for note in result.notes) == is_idle
+
+
+@pytest.mark.parametrize(
+    ("rows", "transform", "wanted"),
+    [
+        (("arrival,cpus", "0,1"), "", "tasks with run times"),
+        ((HEAD, "0,1,5"), " | services", "the transform"),
+        ((f"{HEAD},max_replicas", "0,1,5,1"), "", "the transform"),
+    ],
+)
+def test_other_tasks_are_refused(table, rows, transform, wanted):
+    with pytest.raises(InvalidSpec, match=f"no jobs for the plugin speed.*{wanted}"):
+        run_workload(table(*rows) + transform, FAST, plugins=["speed"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "ends"),
+    [
+        ("--candidate-plugin speed", [300, 75]),
+        ("--candidate-queue sjf", [300, 300]),
+        ("--plugin speed --candidate-queue sjf", [75, 75]),
+    ],
+)
+def test_all_arms_run_the_same_jobs(table, flags, ends):
+    setting = f"--cluster {FAST} --seeds 2 --jobs 1 --metric makespan -o json {flags}"
+    done = run_command(["ab", "--workload", table(f"{HEAD},count", "0,1,100,5"), *setting.split()])
+    effects = {effect["metric"]: effect for effect in json.loads(done.out)["comparisons"][0]["effects"]}
+    assert [effects["makespan_seconds"][arm] for arm in ("baseline", "candidate")] == ends
