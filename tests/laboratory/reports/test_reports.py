@@ -156,7 +156,7 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 def test_a_chart_ends_at_the_judged_value() -> None:
     """A result has no series of waiting times, so the repeated run records them."""
-    _, outcomes = _run_once("1x4cpu/8GiB", "poisson:rate=1/s,tasks=9,cpu=1", "spread", "binpack")
+    _, outcomes = _run_once("1x4cpu/8GiB", "poisson:rate=1/s,tasks=9,cpu=1,lifetime=endless", "spread", "binpack")
     result = outcomes["spread"][1]
     judged = ["unmet", "pending_seconds_p99", "pending_seconds_p50", "unplaced"]
     waits, unplaced = run_scenes.record_runs({"spread": result}, judged).charts
