@@ -57,6 +57,34 @@ MACHINE_NAMES: Mapping[str, Sequence[str]] = {
     "name": ("hostname", "host", "node", "nodename", "machine", "machinename", "machineid", "server"),
     **_COMMON,
 }
+#: Names of the work of a task, which is its run time at speed 1.
+LENGTHS = tuple(
+    f"{owner}{word}{unit}"
+    for owner in ("", "task", "cloudlet", "job")
+    for word in ("length", "mi", "instructions", "millioninstructions", "instructioncount", "sizemi", "workloadmi")
+    for unit in ("", "mi")
+)
+_LIST_CPUS = (*_COMMON["cpus"], "pes", "numpes", "pesnumber", "numberofpes", "processors", "requiredcores")
+#: The names in the lists of scheduling studies.
+TASK_LIST_NAMES: Mapping[str, Sequence[str]] = {
+    **TASK_NAMES,
+    "arrival": (*TASK_NAMES["arrival"], "releasetime", "releasedate", "readytime", "arrivetime", "submissiondelay"),
+    "lifetime": (
+        *TASK_NAMES["lifetime"],
+        *("bursttime", "burst", "cpuburst", "cpubursttime", "processingtime", "proctime", "exectime", "servicetime"),
+        *("computationtime", "runningtime", "taskduration", "jobduration", *LENGTHS),
+    ),
+    "cpus": _LIST_CPUS,
+}
+MACHINE_LIST_NAMES: Mapping[str, Sequence[str]] = {
+    **MACHINE_NAMES,
+    "name": (*MACHINE_NAMES["name"], "vm", "vmid", "vmname", "nodeid", "serverid"),
+    "cpus": _LIST_CPUS,
+    "speed": (
+        *("mips", "vmmips", "cpumips", "speedmips", "mipsperpe", "mipspercore", "cpuratemips", "capacitymips"),
+        *("cpuspeed", "processingspeed", "speedfactor"),
+    ),
+}
 _UNITS: Mapping[str, Mapping[str, object]] = {
     **dict.fromkeys(
         ("arrival", "lifetime", "start", "end", "at", "requested", "eligible", "recorded_wait"), TIME_UNITS
@@ -106,6 +134,10 @@ class TableSettings(NamedTuple):
     ignored: Sequence[str] = ()
     #: The settings that only this format has.
     options: Mapping[str, str] = {}
+    #: {column: its cell in each row}
+    constants: Mapping[str, str] = {}
+    #: Whether the table is the value of `--cluster`.
+    is_cluster: bool = False
 
 
 NO_SETTINGS = TableSettings()
@@ -198,6 +230,7 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
     skip: list[tuple[str, Sequence[str]]] = []
     ignored: list[str] = []
     own: dict[str, str] = {}
+    constants: dict[str, str] = {}
     split, part_read, join, begin, keeps_cancelled = None, 1.0, None, None, False
     for part in filter(None, text.split("&")):
         name, sign, value = (word.strip() for word in part.partition("="))
@@ -243,9 +276,11 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
             raise api.InvalidSpec(
                 f"{part!r}, wanted: {name}=COLUMN, with a name of the table's header or a number from 1"
             )
+        elif value.startswith("=") and value[1:]:
+            constants[name] = value[1:]
         else:
             columns[name] = _parse_column(name, value)
-    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored, own)
+    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored, own, constants)
 
 
 def _parse_beginning(text: str) -> int:

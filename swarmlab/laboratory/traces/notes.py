@@ -16,6 +16,8 @@ class NoteCode(StrEnum):
     # Remarks that do not hold with the queue of a site, or on its nodes.
     WITHOUT_SITE_QUEUE = auto()
     WITHOUT_SITE_NODES = auto()
+    # Remarks that do not hold with the plugin `speed`.
+    WITHOUT_SPEEDS = auto()
     # The placement at the start, the tasks that cannot keep it, and the placement at the end.
     START = auto()
     DISPLACED = auto()
@@ -53,7 +55,7 @@ class NoteRank(IntEnum):
 
 
 ABOUT_INPUT = (
-    *(NoteCode.INPUT, NoteCode.USUAL_INPUT, NoteCode.UNMODELED_INPUT),
+    *(NoteCode.INPUT, NoteCode.USUAL_INPUT, NoteCode.UNMODELED_INPUT, NoteCode.WITHOUT_SPEEDS),
     *(NoteCode.WITHOUT_SITE_QUEUE, NoteCode.WITHOUT_SITE_NODES, NoteCode.START, NoteCode.DISPLACED),
 )
 ABOUT_PLACEMENT = (NoteCode.START, NoteCode.DISPLACED, NoteCode.END)

@@ -8,7 +8,8 @@ needs spaces around it. A file of usage adds no tasks to the other sources, but 
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -68,8 +69,14 @@ def open_trace(
         NotFound: A file does not exist.
         InvalidSpec: The text or a file is invalid, or the trace does not fit into memory.
     """
-    try:
+    with _refusing_excess(text):
         return _open(text, seed, progress, cluster)
+
+
+@contextmanager
+def _refusing_excess(text: str) -> Iterator[None]:
+    try:
+        yield
     except MemoryError:
         raise api.InvalidSpec(_describe_excess(text)) from None
     except RecursionError:
@@ -100,7 +107,9 @@ def split_workload(text: str) -> list[tuple[str, str]]:
     return list(zip(joints, words[::3], strict=True))
 
 
-def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluster: str) -> Trace:
+def _open(
+    text: str, seed: int, progress: Callable[[float], None] | None, cluster: str, *, is_cluster: bool = False
+) -> Trace:
     pieces = _with_stack_names(split_workload(text))
     found: Trace | None = None
     samples: list[UsageSamples] = []
@@ -112,7 +121,7 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None, cluste
             if cluster and not found.machines and piece.startswith("failures"):
                 found = replace(found, machines=open_cluster(cluster, seed).machines)
             found = apply_transform(found, piece, seed, place)
-        elif isinstance(source := _read_source(piece, seed, place), Trace):
+        elif isinstance(source := _read_source(piece, seed, place, is_cluster=is_cluster), Trace):
             found = source if found is None else _join_sources(found, source)
         else:
             samples += source
@@ -165,7 +174,7 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
         InvalidSpec: The text is invalid, or the source has no machines.
     """
     (_, first), *rest = split_workload(text)
-    if first[:1].isdecimal() and not path_of(first):
+    if first[:1].isdecimal() and not path_of(first) and not path_of(first.partition("?")[0]):
         if any(piece.startswith(_STEPS_WITH_NODES) for _, piece in rest):
             raise api.InvalidSpec(f"{text!r}, wanted: a shape alone, or `| machines:{text}` at the end of the workload")
         return ClusterSource(parse_machines(text), (), [])
@@ -173,7 +182,9 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
     is_table = first != SWARM and path_of(first.partition("?")[0]) and _locate(first)[0] == "usage"
     is_alone = all(joint == "|" and not piece.startswith("machines") for joint, piece in rest)
     source = f"csv:{text.strip()}" if is_table and is_alone else text
-    trace = open_trace(source, seed if any(piece.startswith("failures") for _, piece in rest) else 0)
+    has_failures = any(piece.startswith("failures") for _, piece in rest)
+    with _refusing_excess(source):
+        trace = _open(source, seed if has_failures else 0, None, "", is_cluster=is_alone)
     if not trace.machines:
         raise api.InvalidSpec(
             f"{text!r} has no machines, wanted: a source with machines, or a shape such as 100x16cpu/64GiB"
@@ -350,7 +361,7 @@ def _derive_rng(seed: int, place: int, word: str) -> PortableRandom:
     return PortableRandom(seed, f"trace {place} {word}")
 
 
-def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples]":
+def _read_source(text: str, seed: int, place: int, *, is_cluster: bool) -> "Trace | list[UsageSamples]":
     if not text:
         raise api.InvalidSpec("no source, wanted: a file, FORMAT:PATH, or a generator such as poisson:rate=5/s")
     path = path_of(text)
@@ -371,7 +382,7 @@ def _read_source(text: str, seed: int, place: int) -> "Trace | list[UsageSamples
         from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 
         return read_usage_files(path, read_format_settings(path, name, settings))
-    trace = read_file(path, name, settings, _derive_rng(seed, place, name))
+    trace = read_file(path, name, settings, _derive_rng(seed, place, name), is_cluster=is_cluster)
     if name != "stack" and (given := path_of(text)) and given.is_dir():
         from swarmlab.laboratory.traces.documents import find_stacks
 
@@ -396,8 +407,8 @@ def _locate(text: str) -> tuple[str, Path, str]:
         rest = file
     if path or named:
         name, path = locate_trace(path) if path else (word, Path(rest).expanduser())
-        has_arrivals = name == USAGE and not named and re.search(r"(^|&)\s*arrival\s*=", settings)
-        return GENERAL if has_arrivals else name, path, settings
+        has_tasks = name == USAGE and not named and re.search(r"(^|&)\s*(arrival|lifetime)\s*=", settings)
+        return GENERAL if has_tasks else name, path, settings
     if "/" in word or "." in word or (not sign and "/" in text):
         raise api.NotFound(f"{text}: no such file or directory")
     if word in FORMATS:

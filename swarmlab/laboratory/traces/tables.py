@@ -5,6 +5,7 @@ import io
 import itertools
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from fnmatch import fnmatchcase
@@ -23,6 +24,7 @@ from swarmlab.laboratory.traces.csv_cells import unescape_cell
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
+from swarmlab.laboratory.traces.table_layout import TableLayout
 from swarmlab.laboratory.traces.text_files import open_lines, read_text
 from swarmlab.laboratory.traces.trace import MOST_LOST, SkippedRows
 
@@ -88,8 +90,7 @@ class TextTable:
         #: Columns whose cells are already stripped.
         self._clean = set(columns) if clean else set[str]()
         self._lines = lines
-        #: Whether numbers have a decimal comma.
-        self._comma = comma
+        self.has_decimal_comma = comma
         self.good = np.ones(len(lines), dtype=np.bool_)
         self._why: dict[int, str] = {}
         self._remarks: dict[str, NoteCode] = {}
@@ -107,12 +108,27 @@ class TextTable:
 
     def with_rows(self, columns: Mapping[str, Sequence[str]], lines: Sequence[int]) -> "TextTable":
         """Return another table of the same file."""
-        return TextTable(self.path, columns, lines, self.left_out, self.settings, comma=self._comma)
+        return TextTable(self.path, columns, lines, self.left_out, self.settings, comma=self.has_decimal_comma)
 
     def add_column(self, column: str, cells: Sequence[str], unit: str = "", basis: str = "") -> None:
         """Add a column. Its plain numbers have this unit, for each `basis`."""
         self._columns[column] = cells
         self.units[column] = unit, basis
+
+    def replace_cells(self, columns: Iterable[str], cells: Mapping[str, str]) -> None:
+        """Apply {cell: new cell} to those of the columns that the table has."""
+        for column in columns:
+            if cells and column in self:
+                self._columns[column] = [cells.get(cell, cell) for cell in self.peek(column)]
+
+    def name_column(self, column: str) -> str:
+        """Return what a setting calls a column of the file: its header, otherwise its number."""
+        words = re.sub(r"[^a-z0-9%]+", "_", self.headers[column]).strip("_")
+        return words if words[:1].isalpha() else str(list(self.headers).index(column) + 1)
+
+    def to_source(self, *settings: str) -> str:
+        """Return the file with the user's settings and these, quoted for a shell."""
+        return shlex.quote(f"csv:{self.path}?{'&'.join(filter(None, (self.settings.text, *settings)))}")
 
     def use_columns(self, **columns: str) -> None:
         """Add columns with the cells of others, as `cpus="plan_cpu"`, or `cpus="plan_cpu:%"` with the unit."""
@@ -143,7 +159,7 @@ class TextTable:
 
     def plain(self, text: str) -> str:
         """Return a number of a spreadsheet with a decimal point and without an exponent."""
-        if self._comma:
+        if self.has_decimal_comma:
             grouped = _GROUPED.fullmatch(text)
             if grouped and not grouped[1]:
                 raise CellError("a number without points, since this table has decimal commas")
@@ -161,7 +177,11 @@ class TextTable:
             cells = [cell or repr(empty) for cell in cells]
         try:
             quick = np.fromiter(map(float, cells), dtype=np.float64, count=len(cells))
-            if not self._comma and np.all((quick >= least) & (quick <= most)) and not (whole and np.any(quick % 1)):
+            if (
+                not self.has_decimal_comma
+                and np.all((quick >= least) & (quick <= most))
+                and not (whole and np.any(quick % 1))
+            ):
                 return quick
         except ValueError:
             pass
@@ -225,7 +245,7 @@ class TextTable:
 
     def read_times(self, column: str, reader: Callable[[str, str], int], wanted: str) -> NDArray[np.int64]:
         """Parse a column of times, as `read_amounts`. Without a unit, `reader` must take plain numbers as seconds."""
-        has_seconds = not self._comma and not self.units.get(column, ("", ""))[0]
+        has_seconds = not self.has_decimal_comma and not self.units.get(column, ("", ""))[0]
         found = parse_seconds(self.texts(column)) if has_seconds else None
         return np.array(self.read_amounts(column, reader, wanted) if found is None else found, dtype=np.int64)
 
@@ -321,6 +341,7 @@ def read_table(
     numbered: bool = False,
     prepare: Callable[[Iterable[str]], Iterable[str]] | None = None,
     keys: Sequence[str] = ("batch",),
+    layout: TableLayout | None = None,
 ) -> TextTable:
     """Read a table: CSV with commas, semicolons, tabs or "|", or JSON objects, one per line or in a list.
 
@@ -334,6 +355,7 @@ def read_table(
         numbered: `rename` knows columns by their numbers, so the file may lack a header.
         prepare: Converts the lines of the file to as many lines of a table.
         keys: Rows with the same value in the first of these columns that the table has are kept or dropped together.
+        layout: That of the file, if `wanted` does not show it.
 
     Raises:
         NotFound: The file does not exist.
@@ -360,6 +382,9 @@ def read_table(
     top = top[:TOP]
     delimiter = _delimiter(top, wanted, rename)
     has_words = numbered and not any(delimiter in line for line in top)
+    if layout:
+        delimiter, has_words = layout.delimiter, layout.delimiter == " "
+        source = itertools.chain(["\n"] * layout.title_lines, itertools.islice(source, layout.title_lines, None))
     if has_words:
         delimiter, source = " ", (" ".join(line.split()) + "\n" for line in source)
     csv.field_size_limit(max(csv.field_size_limit(), MAX_CELL))
@@ -368,6 +393,8 @@ def read_table(
     if not rows:
         raise api.InvalidSpec(f"{path}: all rows are blank")
     headers, columns, start = _header(path, rows, lines, wanted, headless, rename, numbered=numbered)
+    if layout:
+        start = int(layout.has_header)
     cells: list[list[str]] = [[] for _ in columns]
     kept: list[int] = []
     may_be_escaped = share < 1 or "'" in text

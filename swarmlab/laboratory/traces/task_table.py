@@ -124,7 +124,7 @@ def read_tasks(
         unused = ", ".join(table.unused_columns.values())
         raise api.InvalidSpec(
             f"{table.path}: no task requests anything; columns not used: {unused[:200]}; "
-            f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN"
+            f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN; cpus==1 gives each one"
         )
     number, different = factorize(zip(*columns, strict=True))
     #: {name, resources and the other properties of a kind: its index}

@@ -6,22 +6,27 @@ lists the columns, and `column_names.py` other usual names of them. "|" separate
 
 import gzip
 import io
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import compress
 from pathlib import Path
 
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
-from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.column_names import TASK_NAMES, TableSettings, squeeze
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, detail_cells
 from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.usage_format import to_usage_rows, with_usage_beside
 from swarmlab.laboratory.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
-from swarmlab.laboratory.traces.tables import TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.machines import MAX_MACHINES, name_machines
+from swarmlab.laboratory.traces.notes import NoteCode
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.task_lists import TOTALS, complete_machines, complete_tasks
 from swarmlab.laboratory.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
-from swarmlab.laboratory.traces.text_files import find_file, read_text
+from swarmlab.laboratory.traces.text_files import find_file
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
@@ -34,30 +39,20 @@ from swarmlab.laboratory.traces.trace import (
     with_doubt,
 )
 from swarmlab.laboratory.traces.usage.samples import USAGE_COLUMNS
+from swarmlab.laboratory.traces.user_tables import NEEDED, choose_table, detect_table, read_user_table
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")
 EVENTS = ("at", "machine", "event", *SIZES)
-#: Required columns of each file. A single file is identified by them.
-NEEDED = {
-    "tasks.csv": ("arrival",),
-    "machines.csv": ("name", "cpus", "memory"),
-    "events.csv": ("at", "machine", "event"),
-}
 USAGE = "usage.csv"
-_NAMES = {"tasks.csv": TASK_NAMES, "machines.csv": MACHINE_NAMES, "events.csv": {}}
 #: Columns that a user may name, in `csv:FILE?COLUMN=HEADER`.
-CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
-#: Columns whose equal values keep rows together.
-_KEYS = ("job", "batch")
+CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES, "speed")))
 #: {size: its words in headers such as `mem_alloc_gb` and `req_cpus`, and its parser}
 _SIZE_WORDS = {
     "cpus": ("cpus?|cores|procs|processors", parse_cpu),
     "memory": ("mem|memory", parse_size),
     "gpu": ("gpus?", parse_devices),
 }
-#: Rows below a table that are no machines.
-_TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
 
 
 def read_csv(path: Path, settings: TableSettings) -> Trace:
@@ -70,22 +65,18 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
         if not files:
             raise api.NotFound(f"{path}: no {' or '.join(NEEDED)}")
     else:
-        files = {"tasks.csv" if "arrival" in chosen else detect_table(read_text(path, 1 << 16)) or "machines.csv": path}
-    tables = {}
-    for name, file in files.items():
-        names = ColumnNames(_NAMES[name], chosen, settings.ignored)
-        own = settings if name == "tasks.csv" else settings._replace(share=1.0)
-        table = read_table(file, NEEDED[name], own, left_out, rename=names, numbered=names.by_number, keys=_KEYS)
-        table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
-        # Numbers are for tables without a header, so there are no names to report.
-        table.is_public = names.by_number
-        tables[name] = table
+        files = {choose_table(path, settings): path}
+    tables = {name: read_user_table(file, name, settings, left_out) for name, file in files.items()}
+    first = next(iter(tables.values()))
+    for column, cell in settings.constants.items():
+        first.add_column(column, [cell] * len(first))
     missing = [column.header for name, column in chosen.items() if not any(name in table for table in tables.values())]
     headers = {squeeze(header) for table in tables.values() for header in table.headers.values()}
     missing += [header or "''" for header in settings.ignored if squeeze(header) not in headers]
     if missing:
+        hint = f"; COLUMN=={missing[0]} gives each row that value" if missing[0][:1].isdecimal() else ""
         seen = ", ".join(header for table in tables.values() for header in table.headers.values())
-        raise api.InvalidSpec(f"{path}: no column {missing[0]}; seen: {seen[:200]}")
+        raise api.InvalidSpec(f"{path}: no column {missing[0]}; seen: {seen[:200]}{hint}")
     if "tasks.csv" not in tables:
         if settings.split or settings.share < 1:
             raise api.InvalidSpec(
@@ -93,12 +84,13 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
             )
         if settings.join is not None:
             raise api.InvalidSpec(f"{path}?{settings.text}: the setting join is for jobs, and this table has machines")
-        next(iter(tables.values())).skip_chosen()
+        first.skip_chosen()
     machines = _machines(tables["machines.csv"]) if "machines.csv" in tables else []
     events = _events(tables["events.csv"], machines) if "events.csv" in tables else []
     if "tasks.csv" in tables:
         leave_out_exported_steps(tables["tasks.csv"])
         _use_allocated(tables["tasks.csv"])
+        complete_tasks(tables["tasks.csv"])
         trace = read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
     else:
         trace = machine_trace(path.stem, "csv", path, machines, left_out, events)
@@ -153,11 +145,6 @@ def _has_amounts(table: TextTable, column: str, parse: Callable[[str, str], int]
         return sum(parse(table.plain(cell), unit) for cell in set(table.peek(column))) > 0
     except (ValueError, ArithmeticError, KeyError, api.InvalidSpec):
         return False
-
-
-def detect_table(start: str) -> str:
-    """Return which of the files begins with this text, according to its columns; empty if none does."""
-    return next((name for name, wanted in NEEDED.items() if has_columns(start, wanted, ColumnNames(_NAMES[name]))), "")
 
 
 def write_csv(trace: Trace, folder: Path) -> None:
@@ -260,20 +247,44 @@ def _event_rows(trace: Trace) -> Iterable[Sequence[object]]:
 
 
 def _machines(table: TextTable) -> list[TraceMachine]:
-    labels = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
-    names, sizes = table.names("name"), read_sizes(table)
+    complete_machines(table)
+    labels = [dict(pairs) for pairs in table.read("labels", read_labels, "LABEL=VALUE separated by |", ())]
+    for own, speed in zip(labels, _read_speeds(table), strict=True):
+        if speed:
+            own.setdefault("speed", speed)
+    has_names = "name" in table
+    names, sizes = table.names("name") if has_names else table.texts("name"), read_sizes(table)
     for row, (name, size) in enumerate(zip(names, sizes, strict=True)):
-        if name.lower() in _TOTALS:
+        if name.lower() in TOTALS:
             table.skip_row(row, f"name is {name!r}, wanted: a machine")
         if not size.nano_cpus or not size.memory_bytes:
             seen = f"{api.format_cpus(size.nano_cpus)} CPUs and {api.format_bytes(size.memory_bytes)} of memory"
             table.skip_row(row, f"the machine has {seen}, wanted: more than 0")
+    if has_names:
+        table.report()
+        rows = compress(zip(names, sizes, labels, strict=True), table.good.tolist())
+        return [TraceMachine(name=name, resources=size, labels=own) for name, size, own in rows]
+    counts = table.numbers("count", 1, MAX_MACHINES, empty=1, whole=True).astype(int) * table.good
     table.report()
-    return [
-        TraceMachine(name=name, resources=resources, labels=dict(pairs))
-        for name, resources, pairs, good in zip(names, sizes, labels, table.good.tolist(), strict=True)
-        if good
-    ]
+    if counts.sum() > MAX_MACHINES:
+        raise api.InvalidSpec(f"{table.path}: {counts.sum():,} machines, wanted: at most {MAX_MACHINES:,}")
+    return list(name_machines([(sizes[row], labels[row]) for row, count in enumerate(counts) for _ in range(count)]))
+
+
+def _read_speeds(table: TextTable) -> list[str]:
+    """Return the label `speed` of each machine, or nothing. A column with cells such as `10GbE` is not used."""
+    table.drop_unreadable("speed", _parse_speed, "a number above 0")
+    if "speed" in table:
+        table.remark("the speeds of the machines are not used without --plugin speed", NoteCode.WITHOUT_SPEEDS)
+    return table.read_amounts("speed", _parse_speed, "a number above 0")
+
+
+def _parse_speed(cell: str, _unit: str) -> str:
+    if cell.lower() in EMPTY:
+        return ""
+    if not 0 < float(cell) < math.inf:
+        raise ValueError
+    return cell
 
 
 def _events(table: TextTable, machines: Sequence[TraceMachine]) -> list[MachineEvent]:
@@ -315,5 +326,6 @@ READERS = {
         lambda names: any(name in NEEDED or name.replace(".jsonl", ".csv") in NEEDED for name in names),
         lambda start: bool(detect_table(start)),
         CHOICES,
+        ("decimal",),
     )
 }

@@ -138,6 +138,8 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         found = dict.fromkeys(_formats_of(start) or by_name, path)
         if not found:
             _refuse_scenario(path, start)
+        if _is_list(path, start, list(found)):
+            return GENERAL, path
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if found.keys() == {STACK, USAGE}:
         raise api.InvalidSpec(f"{path}: a stack and usage, wanted: both named, as in '{STACK}:{path} + FILE'")
@@ -150,6 +152,22 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     raise api.InvalidSpec(
         f"{path}: unknown format, seen: {seen}, wanted: one of {', '.join(FORMATS)}, or FORMAT:{path}{hint}"
     )
+
+
+def _is_list(path: Path, start: str, formats: list[str]) -> bool:
+    """Return whether a file that looks like these formats is a list of tasks or machines."""
+    from swarmlab.laboratory.traces.usage.samples import has_usage_columns
+    from swarmlab.laboratory.traces.user_tables import has_run_times, is_list
+
+    if formats == ["planetlab"]:
+        # Its files are named after hosts, and have a percentage for every five minutes of a day.
+        numbers = [int(word) for word in start.split() if word.isdecimal()]
+        return (len(numbers) % 288 > 0 and plain_name(path).endswith((*_DATA, ".dat"))) or sum(numbers) > 100 * len(
+            numbers
+        )
+    if formats == [USAGE]:
+        return has_run_times(start) and not has_usage_columns(start, "at")
+    return not formats and not plain_name(path).endswith((".yml", ".yaml")) and is_list(start)
 
 
 def _refuse_scenario(path: Path, start: str) -> None:
@@ -237,14 +255,16 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     }
 
 
-def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trace:
+def read_file(path: Path, name: str, settings: str, rng: PortableRandom, *, is_cluster: bool = False) -> Trace:
     """Read the trace in a file or folder of the format `name`, with the settings after `?`.
 
     Raises:
         NotFound: The file does not exist.
         InvalidSpec: The file is invalid, or has neither tasks nor machines, or the format has no settings.
     """
-    found = find_reader(name).read(path, read_format_settings(path, name, settings), rng)
+    found = find_reader(name).read(
+        path, read_format_settings(path, name, settings)._replace(is_cluster=is_cluster), rng
+    )
     return _count_from_start(_check_content(found, path, name))
 
 
@@ -261,6 +281,7 @@ def read_format_settings(path: Path, name: str, settings: str) -> TableSettings:
     if parsed.join is not None and name != GENERAL:
         raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no setting join; only {GENERAL} has it")
     for setting, is_given, formats in (
+        ("COLUMN==VALUE", bool(parsed.constants), (GENERAL,)),
         ("begin", parsed.begin is not None, (GENERAL, "slurm", "swf", "pbs")),
         ("cancelled", parsed.keeps_cancelled, (GENERAL, "slurm", "swf")),
     ):

@@ -1,0 +1,121 @@
+"""Rewrites numbers and dates whose meaning only a whole column shows: `1,200`, `03/04/2026`, days since 1899."""
+
+import re
+from decimal import Decimal
+
+from swarmlab import api
+from swarmlab.laboratory.traces.tables import TextTable
+
+_INSTANTS = ("arrival", "start", "end", "eligible")
+_AMOUNTS = (*_INSTANTS, "lifetime", "requested", "recorded_wait", "cpus", "memory", "gpu", "count", "speed", "priority")
+_COMMAS = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?")
+_POINTS = re.compile(r"[1-9][0-9]{0,2}(\.[0-9]{3})+(,[0-9]+)?")
+_GAP = re.compile("[ '\xa0\u202f\u2019]")
+_GAPS = re.compile(rf"[1-9][0-9]{{0,2}}({_GAP.pattern}[0-9]{{3}})+([.,][0-9]+)?")
+_DECIMAL_COMMA = re.compile(r"[0-9.]+,[0-9]+ ?[A-Za-z%]*")
+_PLAIN = re.compile(r"[0-9]{1,9}([.,][0-9]+)?")
+_SLASHES = re.compile(r"([0-9]{1,2})/([0-9]{1,2})/([0-9]{4})(?:,? ([0-9]{1,2})(:[0-9:.]+) ?([AP]M)?)?", re.IGNORECASE)
+#: The years 2009 to 2036 in the days of spreadsheets, and the first day of 1970.
+_SERIAL_DATE = re.compile(r"4[0-9]{4}([.,][0-9]+)?")
+_UNIX_DAY = 25_569
+
+
+def rewrite_cells(table: TextTable, *, may_guess: bool) -> None:
+    """Give the numbers and dates of a user's table the notation that `cells.py` parses.
+
+    Raises:
+        InvalidSpec: A comma may separate thousands or decimals, unless `may_guess`; or times may be days or seconds.
+    """
+    _rewrite_thousands(table, may_guess=may_guess)
+    _rewrite_slashes(table)
+    _rewrite_serial_dates(table)
+
+
+def _find_cells(table: TextTable, columns: tuple[str, ...], signs: str) -> list[str]:
+    """Return the different cells of these columns that have one of the signs."""
+    pattern = re.compile(signs)
+    found: dict[str, None] = {}
+    for column in columns:
+        if column in table and pattern.search("".join(table.peek(column))):
+            found |= dict.fromkeys(filter(pattern.search, table.peek(column)))
+    return list(found)
+
+
+def _rewrite_thousands(table: TextTable, *, may_guess: bool) -> None:
+    spaced = filter(_GAPS.fullmatch, _find_cells(table, _AMOUNTS, _GAP.pattern))
+    table.replace_cells(_AMOUNTS, {cell: _GAP.sub("", cell) for cell in spaced})
+    decimal = table.settings.options.get("decimal") or _find_decimal_sign(table, may_guess=may_guess)
+    if not decimal:
+        return
+    if decimal not in ("point", "comma"):
+        raise api.InvalidSpec(f"decimal={decimal}, wanted: decimal=point or decimal=comma")
+    table.has_decimal_comma = decimal == "comma"
+    pattern, sign = (_POINTS, ".") if table.has_decimal_comma else (_COMMAS, ",")
+    grouped = filter(pattern.fullmatch, _find_cells(table, _AMOUNTS, f"[{sign}]"))
+    table.replace_cells(_AMOUNTS, {cell: cell.replace(sign, "") for cell in grouped})
+
+
+def _find_decimal_sign(table: TextTable, *, may_guess: bool) -> str:
+    """Return "point" if commas separate thousands, and nothing if the table keeps its own sign."""
+    cells = _find_cells(table, _AMOUNTS, ",")
+    if any(_DECIMAL_COMMA.fullmatch(cell) and not _COMMAS.fullmatch(cell) for cell in cells):
+        table.has_decimal_comma |= not _find_cells(table, _AMOUNTS, "[.]")
+        return ""
+    grouped = list(filter(_COMMAS.fullmatch, cells))
+    if not grouped:
+        return ""
+    if not all(map(_DECIMAL_COMMA.fullmatch, grouped)):
+        return "point"
+    cell = grouped[0]
+    large, small = cell.replace(",", ""), cell.replace(",", ".")
+    if not table.has_decimal_comma:
+        table.remark(f"{cell} is read as {large}; for {small}, add ?decimal=comma")
+        return "point"
+    if not may_guess:
+        raise api.InvalidSpec(
+            f"{table.path}: {cell} is ambiguous; write {table.to_source('decimal=point')} for {large}, "
+            f"or decimal=comma for {small}"
+        )
+    table.remark(f"{cell} is read as {small}; for {large}, add ?decimal=point")
+    return ""
+
+
+def _rewrite_slashes(table: TextTable) -> None:
+    """Rewrite dates with slashes, if a day after the 12th shows their order."""
+    dates = list(filter(None, map(_SLASHES.fullmatch, _find_cells(table, _INSTANTS, "/"))))
+    days = [place for place in (1, 2) if any(int(date[place]) > 12 for date in dates)]
+    if len(days) != 1:
+        return
+    day, month = days[0], 3 - days[0]
+    rewritten = {}
+    for date in dates:
+        hour = int(date[4] or 0)
+        if date[6]:
+            hour = hour % 12 + (12 if date[6].upper() == "PM" else 0)
+        rewritten[date[0]] = f"{date[3]}-{date[month]}-{date[day]} {hour:02}{date[5] or ':00'}"
+    table.replace_cells(_INSTANTS, rewritten)
+
+
+def _rewrite_serial_dates(table: TextTable) -> None:
+    """Read the dates of a spreadsheet if their unit is days. Without a unit, say that they look like dates."""
+    mappings, has_fractions = [], False
+    for column in _INSTANTS:
+        if column not in table:
+            continue
+        cells, (unit, _) = table.peek(column), table.units.get(column, ("", ""))
+        if not any(cells) or not all(map(_SERIAL_DATE.fullmatch, filter(None, cells))):
+            if not unit and max(map(len, cells), default=0) > 15 and all(map(_PLAIN.fullmatch, filter(None, cells))):
+                table.units[column] = "s", ""  # A single cell with so many decimals would look like a date.
+        elif unit in ("d", "day", "days"):
+            days = {cell: Decimal(cell.replace(",", ".")) - _UNIX_DAY for cell in cells if cell}
+            table.replace_cells([column], {cell: f"{round(day * 86_400)}s" for cell, day in days.items()})
+        elif not unit:
+            mappings.append(f"{column}={table.name_column(column)}:d")
+            has_fractions |= not "".join(cells).isdecimal()
+    if not mappings or not mappings[0].startswith("arrival="):
+        return
+    text = f"{table.path}: the times look like dates that a spreadsheet has saved as days; "
+    text += f"write {table.to_source(*mappings)}, or :s for seconds"
+    if has_fractions:
+        raise api.InvalidSpec(text)
+    table.left_out.note(text)

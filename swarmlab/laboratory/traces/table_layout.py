@@ -1,0 +1,63 @@
+"""Finds the separator and the header of a table that need not have any particular column."""
+
+import csv
+import re
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+#: Number of rows that show the layout.
+_SAMPLE = 40
+#: A number, in any notation.
+NUMERIC = re.compile(r"-?\.?[0-9][0-9.,' \xa0\u202f]*([eE][+-]?[0-9]+)?")
+
+
+class TableLayout(NamedTuple):
+    """Form of a table in a text file."""
+
+    #: A blank stands for any white space.
+    delimiter: str
+    #: Number of lines above the table.
+    title_lines: int
+    #: The header, if there is one.
+    first_row: Sequence[str]
+    has_header: bool
+
+
+def find_layout(start: str, is_header: Callable[[Sequence[str]], bool]) -> TableLayout | None:
+    """Return the layout of a file that begins with this text; None if it has neither known headers nor numbers."""
+    filled = [(number, line) for number, line in enumerate(re.split(r"\r\n?|\n", start)) if line.strip(' \t,;|"')]
+    lines = dict(filled[:_SAMPLE])
+    if not lines or start.lstrip().startswith(("{", "[")):
+        return None
+    delimiter, width = _find_delimiter(list(lines.values()))
+    rows = {number: _split(line, delimiter) for number, line in lines.items()}
+    whole = [number for number, row in rows.items() if len(row) == width]
+    data = [number for number in whole if any(map(NUMERIC.fullmatch, rows[number]))]
+    # A spreadsheet fills the row of a title with empty cells.
+    texts = [number for number in whole if number not in data and 2 * sum(map(bool, rows[number])) > width]
+    known = [number for number in whole if number not in data and is_header(rows[number])]
+    if known:
+        header = max(known, key=lambda number: sum(is_header([cell]) + bool(cell) for cell in rows[number]))
+        return TableLayout(delimiter, header, rows[header], True)
+    if 2 * len(data) < len(rows):
+        return None
+    first = max((number for number in texts if number < data[0]), default=data[0])
+    return TableLayout(delimiter, first, rows[first], first in texts)
+
+
+def _find_delimiter(lines: Sequence[str]) -> tuple[str, int]:
+    """Return the separator that gives most lines the same number of cells, and that number."""
+    best, most = (";", 1), 0
+    for sign in ";\t,| ":
+        # In a tie, the rows count and not the title.
+        [(width, count)] = Counter(len(_split(line, sign)) for line in reversed(lines)).most_common(1)
+        if width > 1 and count > most and not (most and sign == " "):
+            best, most = (sign, width), count
+    return best
+
+
+def _split(line: str, delimiter: str) -> list[str]:
+    if delimiter == " ":
+        line = " ".join(line.split())
+    return [cell.strip() for cell in next(csv.reader([line], delimiter=delimiter))]

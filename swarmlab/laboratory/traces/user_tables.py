@@ -1,0 +1,146 @@
+"""Decides whether a user's table has tasks, machines or events, and finds its columns."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.laboratory.traces.column_names import (
+    MACHINE_LIST_NAMES,
+    MACHINE_NAMES,
+    NO_SETTINGS,
+    TASK_LIST_NAMES,
+    TASK_NAMES,
+    ChosenColumn,
+    ColumnNames,
+    TableSettings,
+    squeeze,
+)
+from swarmlab.laboratory.traces.local_notation import rewrite_cells
+from swarmlab.laboratory.traces.table_layout import TableLayout, find_layout
+from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_lists import ROW_ID, leave_out_count
+from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.trace import SkippedRows
+
+TASK_FILE, MACHINE_FILE, EVENT_FILE = "tasks.csv", "machines.csv", "events.csv"
+#: The columns that identify each file. A table of tasks or machines without them is a list.
+NEEDED = {TASK_FILE: ("arrival",), MACHINE_FILE: ("name", "cpus", "memory"), EVENT_FILE: ("at", "machine", "event")}
+_NAMES = {TASK_FILE: TASK_NAMES, MACHINE_FILE: MACHINE_NAMES, EVENT_FILE: {}}
+_LIST_NAMES = {TASK_FILE: TASK_LIST_NAMES, MACHINE_FILE: MACHINE_LIST_NAMES, EVENT_FILE: {}}
+#: Columns whose equal values keep rows together.
+_KEYS = ("job", "batch")
+_TASK_IDS = {"task": ("taskid", "taskname", "job", "jobid", "cloudlet", "cloudletid")}
+_MACHINE_IDS = {"machine": MACHINE_LIST_NAMES["name"]}
+
+
+def detect_table(start: str) -> str:
+    """Return which of the files begins with this text, according to `NEEDED`; empty if none does."""
+    return next((name for name, wanted in NEEDED.items() if has_columns(start, wanted, ColumnNames(_NAMES[name]))), "")
+
+
+def is_list(start: str) -> bool:
+    """Return whether a file that begins with this text may be a list of tasks or machines."""
+    return _find_layout(start) is not None or has_run_times(start) or _has(start, "speed", MACHINE_LIST_NAMES)
+
+
+def has_run_times(start: str) -> bool:
+    """Return whether a table that begins with this text has a column of run times or lengths."""
+    return _has(start, "lifetime", TASK_LIST_NAMES)
+
+
+def choose_table(path: Path, settings: TableSettings) -> str:
+    """Return which of the files a single table is."""
+    start, chosen = read_text(path, START), {*settings.columns, *settings.constants}
+    if chosen & {"arrival", "lifetime"}:
+        return TASK_FILE
+    found = detect_table(start)
+    if has_columns(start, NEEDED[MACHINE_FILE], ColumnNames(MACHINE_NAMES, settings.columns)):
+        if settings.is_cluster and found != EVENT_FILE:
+            return MACHINE_FILE
+        found = found or MACHINE_FILE
+    if found == MACHINE_FILE and has_run_times(start):
+        # The `runtime` of a machine is a name such as containerd.
+        cells = read_user_table(path, TASK_FILE, settings, SkippedRows()).peek("lifetime")
+        return TASK_FILE if any(cell[:1].isdecimal() for cell in cells) else MACHINE_FILE
+    if found:
+        return found
+    if chosen & {"name", "speed"}:
+        return MACHINE_FILE
+    if has_run_times(start) or _has(start, "task", _TASK_IDS):
+        return TASK_FILE
+    has_machines = _has(start, "speed", MACHINE_LIST_NAMES) or _has(start, "machine", _MACHINE_IDS)
+    return MACHINE_FILE if settings.is_cluster or has_machines else TASK_FILE
+
+
+def read_user_table(path: Path, name: str, settings: TableSettings, left_out: SkippedRows) -> TextTable:
+    """Read a table as the file `name`. Raises as `read_table`, and InvalidSpec for ambiguous cells or settings."""
+    start = read_text(path, START)
+    names = ColumnNames(_NAMES[name], settings.columns, settings.ignored)
+    has_needed = name == EVENT_FILE or has_columns(start, NEEDED[name], names)
+    has_needed |= settings.columns.keys() >= set(NEEDED[name])
+    layout = None if has_needed else _find_layout(start, settings)
+    # Further names must not take the place of an `end`, or add a size to a complete table.
+    if not (has_needed and _is_complete(start, names)):
+        names = ColumnNames(_LIST_NAMES[name], settings.columns, settings.ignored)
+    only = ""
+    if layout and len(layout.first_row) == 1 and not _is_header(layout.first_row, settings) and not settings.columns:
+        only = "lifetime" if name == TASK_FILE else "speed"
+        names = ColumnNames(chosen={only: ChosenColumn("1")})
+    table = read_table(
+        path,
+        NEEDED[name] if has_needed else (),
+        settings if name == TASK_FILE else settings._replace(share=1.0),
+        left_out,
+        rename=names,
+        numbered=not layout.has_header if layout else names.by_number,
+        keys=_KEYS,
+        layout=layout,
+    )
+    table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
+    # Numbers are for tables without a header, so there are no names to report.
+    table.is_public = names.by_number
+    if only:
+        table.remark(
+            f"each number is read as {'the run time of a task, in seconds' if name == TASK_FILE else 'a speed'}"
+        )
+        leave_out_count(table, only)
+    _refuse_ids_as_amounts(table)
+    rewrite_cells(table, may_guess=(has_needed and name != TASK_FILE) or _is_complete(start, names))
+    return table
+
+
+def _is_complete(start: str, names: ColumnNames) -> bool:
+    """Return whether a table has arrivals, run times and sizes."""
+    sizes = ("cpus", "memory", "gpu", "generic")
+    return any(has_columns(start, ("arrival", end, size), names) for end in ("lifetime", "end") for size in sizes)
+
+
+def _refuse_ids_as_amounts(table: TextTable) -> None:
+    """Raise InvalidSpec if a setting such as `cpus=1` was meant as a value, since that column is something else."""
+    for column in ("cpus", "memory", "gpu", "count", "speed"):
+        number = table.settings.columns.get(column, ChosenColumn("")).header
+        if not number.isdecimal() or column not in table:
+            continue
+        header = table.headers[column]
+        [usual] = ColumnNames(TASK_LIST_NAMES)([header])
+        if ROW_ID.fullmatch(squeeze(header)) or usual in ("arrival", "lifetime", "job", "kind"):
+            raise api.InvalidSpec(
+                f"{table.path}: {column}={number} means column {number}, which is {header}; "
+                f"write {column}=={number} for the value {number} in each row, or {column}={header} for that column"
+            )
+
+
+def _find_layout(start: str, settings: TableSettings = NO_SETTINGS) -> TableLayout | None:
+    return find_layout(start, lambda row: _is_header(row, settings))
+
+
+def _is_header(row: Sequence[str], settings: TableSettings) -> bool:
+    by_name = {name: column for name, column in settings.columns.items() if not column.header.isdecimal()}
+    known = {name: TASK_LIST_NAMES[name] for name in ("arrival", "lifetime", "cpus", "memory")}
+    known["speed"] = MACHINE_LIST_NAMES["speed"]
+    return not {*known, *by_name}.isdisjoint(ColumnNames(known, by_name)(row))
+
+
+def _has(start: str, column: str, known: Mapping[str, Sequence[str]]) -> bool:
+    names, layout = ColumnNames(known), _find_layout(start)
+    return column in names(layout.first_row) if layout else has_columns(start, (column,), names)
