@@ -55,6 +55,8 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
         trace = shape_for_machines(trace)
     if host.hooks.has_site_model:
         notes = [note for note in notes if note.code != NoteCode.WITHOUT_SITE_QUEUE]
+    if host.hooks.speeds:
+        notes = [note for note in notes if note.code != NoteCode.WITHOUT_SPEEDS]
     keeps_tasks, given_start, report = keeps_nodes(run, trace), trace.start, SkippedRows()
     trace = fit_to_machines(trace, report, keeps_tasks=keeps_tasks)
     if run.placer != "platform":  # Its scheduler reads no such label.

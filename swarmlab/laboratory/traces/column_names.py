@@ -72,7 +72,7 @@ TASK_LIST_NAMES: Mapping[str, Sequence[str]] = {
     "lifetime": (
         *TASK_NAMES["lifetime"],
         *("bursttime", "burst", "cpuburst", "cpubursttime", "processingtime", "proctime", "exectime", "servicetime"),
-        *("computationtime", "runningtime", "taskduration", "jobduration", *LENGTHS),
+        *("computationtime", "runningtime", "taskduration", "jobduration", "pj", "pi", *LENGTHS),
     ),
     "cpus": _LIST_CPUS,
 }

@@ -18,6 +18,8 @@ _SLASHES = re.compile(r"([0-9]{1,2})/([0-9]{1,2})/([0-9]{4})(?:,? ([0-9]{1,2})(:
 #: The years 2009 to 2036 in the days of spreadsheets, and the first day of 1970.
 _SERIAL_DATE = re.compile(r"4[0-9]{4}([.,][0-9]+)?")
 _UNIX_DAY = 25_569
+#: Characters of such a number with the nine decimals of nanoseconds.
+_LONGEST_SECONDS = 15
 
 
 def rewrite_cells(table: TextTable, *, may_guess: bool) -> None:
@@ -98,24 +100,30 @@ def _rewrite_slashes(table: TextTable) -> None:
 
 def _rewrite_serial_dates(table: TextTable) -> None:
     """Read the dates of a spreadsheet if their unit is days. Without a unit, say that they look like dates."""
-    mappings, has_fractions = [], False
+    mappings, longest = [], 0
     for column in _INSTANTS:
         if column not in table:
             continue
         cells, (unit, _) = table.peek(column), table.units.get(column, ("", ""))
         if not any(cells) or not all(map(_SERIAL_DATE.fullmatch, filter(None, cells))):
-            if not unit and max(map(len, cells), default=0) > 15 and all(map(_PLAIN.fullmatch, filter(None, cells))):
+            if (
+                not unit
+                and max(map(len, cells), default=0) > _LONGEST_SECONDS
+                and all(map(_PLAIN.fullmatch, filter(None, cells)))
+            ):
                 table.units[column] = "s", ""  # A single cell with so many decimals would look like a date.
         elif unit in ("d", "day", "days"):
             days = {cell: Decimal(cell.replace(",", ".")) - _UNIX_DAY for cell in cells if cell}
             table.replace_cells([column], {cell: f"{round(day * 86_400)}s" for cell, day in days.items()})
         elif not unit:
             mappings.append(f"{column}={table.name_column(column)}:d")
-            has_fractions |= not "".join(cells).isdecimal()
+            longest = max(longest, *map(len, cells))
     if not mappings or not mappings[0].startswith("arrival="):
         return
     text = f"{table.path}: the times look like dates that a spreadsheet has saved as days; "
     text += f"write {table.to_source(*mappings)}, or :s for seconds"
-    if has_fractions:
+    if longest > _LONGEST_SECONDS:
         raise api.InvalidSpec(text)
-    table.left_out.note(text)
+    has_fractions = not "".join(table.peek("arrival")).isdecimal()
+    report = table.left_out.doubt if has_fractions else table.left_out.note
+    report(text)

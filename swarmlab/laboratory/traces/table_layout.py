@@ -30,7 +30,10 @@ def find_layout(start: str, is_header: Callable[[Sequence[str]], bool]) -> Table
     lines = dict(filled[:_SAMPLE])
     if not lines or start.lstrip().startswith(("{", "[")):
         return None
-    delimiter, width = _find_delimiter(list(lines.values()))
+    texts_only = [line.strip() for line in lines.values() if not NUMERIC.fullmatch(line.strip())]
+    # Below the header of a single column, commas are parts of numbers.
+    is_column = bool(texts_only) and not re.search("[,;\t|]", texts_only[-1]) and is_header(texts_only[-1:])
+    delimiter, width = (";", 1) if is_column else _find_delimiter(list(lines.values()))
     rows = {number: _split(line, delimiter) for number, line in lines.items()}
     whole = [number for number, row in rows.items() if len(row) == width]
     data = [number for number in whole if any(map(NUMERIC.fullmatch, rows[number]))]

@@ -29,21 +29,24 @@ def complete_tasks(table: TextTable) -> None:
         InvalidSpec: A column or a unit is ambiguous. The message has the settings for all of them.
     """
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
+    lacks_cpus = not any(size in table for size in ("cpus", "gpu", "generic"))
     is_list = _is_list(table, has_sizes=has_sizes)
     questions = _ask_memory_unit(table)
     if is_list:
         questions = _ask_run_time(table, has_sizes=has_sizes) | questions
         questions |= _ask_arrival(table, list(questions))
+        if questions and has_sizes and lacks_cpus:
+            questions["cpus==1"] = "no column has CPUs"
         table.drop_unreadable("priority", lambda cell, _: int(re.sub(r"\.0*$", "", cell)), "whole numbers")
     _refuse(table, questions)
     _describe_run_times(table, is_list=is_list)
     if "arrival" not in table:
         _leave_out_totals(table)
         _fill(table, "arrival", "0", "all tasks arrive at 0")
-    if not has_sizes and is_list:
+    if lacks_cpus and is_list:
         _fill(table, "cpus", "1", "each task takes one CPU")
-    elif not has_sizes and "lifetime" in table:
-        table.remark("no column has a size, so tasks reserve nothing; ?cpus==1 gives each one CPU")
+    elif lacks_cpus and "lifetime" in table:
+        table.remark("no column cpus, so tasks reserve none; ?cpus==1 gives each one CPU")
 
 
 def complete_machines(table: TextTable) -> None:
@@ -74,7 +77,7 @@ def leave_out_count(table: TextTable, column: str) -> None:
 def _is_list(table: TextTable, *, has_sizes: bool) -> bool:
     """Return whether a table needs defaults. With arrivals, and only columns of traces, tasks may have no size."""
     columns = ColumnNames(TASK_NAMES, table.settings.columns)(list(table.headers.values()))
-    if "arrival" not in columns:
+    if "arrival" not in columns or ("lifetime" in table.headers and "lifetime" not in columns):
         return True
     known = {*TASK_NAMES, "", "batch", "service", "constraints", "max_replicas", "labels"}
     if "dependencies" in table:
@@ -96,6 +99,8 @@ def _refuse(table: TextTable, questions: dict[str, str]) -> None:
     """Raise InvalidSpec if there is any {likely setting: why it is needed}."""
     if questions:
         seen = ", ".join(table.titles.values())[:200]
+        if any(setting.endswith("=COLUMN") for setting in questions):
+            seen += ". COLUMN is a header, or a position from 1; map other columns, such as arrival or cpus, likewise"
         raise api.InvalidSpec(
             f"{table.path}: {'; '.join(questions.values())}; seen: {seen}. "
             f"Check this mapping and use it: {table.to_source(*questions)}"
@@ -123,16 +128,17 @@ def _find_spare_columns(table: TextTable) -> list[str]:
 
 
 def _guess_column(table: TextTable, patterns: Sequence[str]) -> str:
-    """Return the first spare column whose header has one of the patterns, otherwise that with the largest number."""
+    """Return the first spare column whose header has one of the patterns, or the only unsorted one, or "COLUMN"."""
     spare = _find_spare_columns(table)
     spare = [column for column in spare if not _ARRIVAL.search(squeeze(column))] or spare
     for pattern in patterns:
         for column in spare:
             if re.search(pattern, column):
                 return table.name_column(column)
-    if not spare:
-        return "COLUMN"
-    return table.name_column(max(spare, key=lambda column: max(_read_numbers(table, column), default=0)))
+    if len(spare) > 1:
+        # Numbers of rows and arrivals ascend.
+        spare = [column for column in spare if (numbers := _read_numbers(table, column)) != sorted(numbers)]
+    return table.name_column(spare[0]) if len(spare) == 1 else "COLUMN"
 
 
 def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:

@@ -54,7 +54,7 @@ def choose_table(path: Path, settings: TableSettings) -> str:
     if chosen & {"arrival", "lifetime"}:
         return TASK_FILE
     found = detect_table(start)
-    if has_columns(start, NEEDED[MACHINE_FILE], ColumnNames(MACHINE_NAMES, settings.columns)):
+    if _has_all(start, NEEDED[MACHINE_FILE], ColumnNames(MACHINE_NAMES, settings.columns)):
         if settings.is_cluster and found != EVENT_FILE:
             return MACHINE_FILE
         found = found or MACHINE_FILE
@@ -100,12 +100,10 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
     # Numbers are for tables without a header, so there are no names to report.
     table.is_public = names.by_number
     if only:
-        table.remark(
-            f"each number is read as {'the run time of a task, in seconds' if name == TASK_FILE else 'a speed'}"
-        )
+        table.remark(f"each number is read as {'a run time in seconds' if name == TASK_FILE else 'a speed'}")
         leave_out_count(table, only)
     _refuse_ids_as_amounts(table)
-    rewrite_cells(table, may_guess=(has_needed and name != TASK_FILE) or _is_complete(start, names))
+    rewrite_cells(table, may_guess=has_needed)
     return table
 
 
@@ -142,5 +140,9 @@ def _is_header(row: Sequence[str], settings: TableSettings) -> bool:
 
 
 def _has(start: str, column: str, known: Mapping[str, Sequence[str]]) -> bool:
-    names, layout = ColumnNames(known), _find_layout(start)
-    return column in names(layout.first_row) if layout else has_columns(start, (column,), names)
+    return _has_all(start, (column,), ColumnNames(known))
+
+
+def _has_all(start: str, columns: Sequence[str], names: ColumnNames) -> bool:
+    layout = _find_layout(start)
+    return set(columns) <= set(names(layout.first_row)) if layout else has_columns(start, columns, names)

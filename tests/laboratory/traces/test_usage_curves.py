@@ -81,7 +81,7 @@ def test_only_rows_that_contradict_each_other_get_a_note(folder):
 def test_usage_without_tasks_is_not_taken_for_another_format(folder, tmp_path):
     assert cpus_of(open_trace(f"{folder()}/usage.csv")) == [{0: 1, 60: 2}, {0: 3}]
     (tmp_path / "percent.csv").write_text("7,1,10,4,2,9,3,8,6,5,0\n" * 3)
-    with pytest.raises(api.InvalidSpec, match="unknown format"):
+    with pytest.raises(api.InvalidSpec, match="no column has run times"):
         open_trace(str(tmp_path / "percent.csv"))
 
 

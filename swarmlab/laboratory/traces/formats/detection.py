@@ -162,9 +162,8 @@ def _is_list(path: Path, start: str, formats: list[str]) -> bool:
     if formats == ["planetlab"]:
         # Its files are named after hosts, and have a percentage for every five minutes of a day.
         numbers = [int(word) for word in start.split() if word.isdecimal()]
-        return (len(numbers) % 288 > 0 and plain_name(path).endswith((*_DATA, ".dat"))) or sum(numbers) > 100 * len(
-            numbers
-        )
+        is_other_data = len(numbers) % 288 > 0 and plain_name(path).endswith((*_DATA, ".dat"))
+        return is_other_data or sum(numbers) > 100 * len(numbers)
     if formats == [USAGE]:
         return has_run_times(start) and not has_usage_columns(start, "at")
     return not formats and not plain_name(path).endswith((".yml", ".yaml")) and is_list(start)

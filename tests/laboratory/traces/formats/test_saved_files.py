@@ -78,7 +78,7 @@ def test_any_table_is_read_if_its_columns_are_named(tmp_path: Path) -> None:
 def test_unused_columns_are_reported(tmp_path: Path) -> None:
     trace = read(tmp_path, "arrival,cpus,colour\n0,1,red\n")
     assert trace.about["notes"] == [f"{tmp_path}/table.csv: columns not used: colour"]
-    with pytest.raises(InvalidSpec, match="no task requests anything; columns not used: prozessoren"):
+    with pytest.raises(InvalidSpec, match=r"no column has run times.*seen: arrival, prozessoren"):
         read(tmp_path, "arrival,prozessoren\n0,1\n")
 
 
@@ -117,9 +117,8 @@ def test_endless_lifetimes_and_doubtful_cells(tmp_path: Path) -> None:
 
 
 def test_dates_as_numbers_of_days_are_no_seconds(tmp_path: Path) -> None:
-    trace = read(tmp_path, "arrival,cpus\n46027.3347222222,1\n46027.334722222,1\n")
-    assert seconds(trace) == [(46027.334722222, ENDLESS)]
-    assert "a spreadsheet has saved it as a number of days" in trace.about["left_out_rows"][0]
+    with pytest.raises(InvalidSpec, match="dates that a spreadsheet has saved as days"):
+        read(tmp_path, "arrival,cpus\n46027.3347222222,1\n46027.334722222,1\n")
 
 
 def test_rows_that_describe_no_machine_are_left_out(tmp_path: Path) -> None:
@@ -281,7 +280,7 @@ def test_too_little_memory_is_one_line(tmp_path: Path, monkeypatch: pytest.Monke
     def fail(*_: object, **__: object) -> None:
         raise MemoryError
 
-    monkeypatch.setattr("swarmlab.laboratory.traces.formats.csv_format.read_table", fail)
+    monkeypatch.setattr("swarmlab.laboratory.traces.user_tables.read_table", fail)
     with pytest.raises(
         InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*head -n 1000000 /.*table\.csv"
     ):

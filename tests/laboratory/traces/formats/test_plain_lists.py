@@ -1,0 +1,174 @@
+"""Lists of tasks and machines, as scheduling studies publish them."""
+
+import re
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from swarmlab import api
+from swarmlab.laboratory.traces.sources import open_cluster, open_trace
+from swarmlab.laboratory.traces.trace import ENDLESS
+
+BAG = [(0, 30, 1), (0, 1200, 1)]
+STREAM = [(0, 30, 1), (4, 1200, 1)]
+VARIANTS: list[Callable[[str], str]] = [
+    str,
+    str.upper,
+    lambda text: text.replace(",", ";"),
+    lambda text: text.replace(",", "\t").replace("\n", "\r\n"),
+    lambda text: text.replace(",", "  "),
+    lambda text: "\ufeff" + text,
+    lambda text: "\n" + text.replace("\n", "\n\n"),
+    lambda text: "Inputs of the study, second run\n\n" + text,
+    lambda text: "Inputs" + ";" * text.partition("\n")[0].count(",") + "\n" + text.replace(",", ";"),
+]
+
+
+@pytest.fixture(autouse=True)
+def _in_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def save(text: str, name: str = "t.csv") -> str:
+    Path(name).write_text(text + "\n", encoding="utf-8", newline="")
+    return name
+
+
+def tasks(source: str) -> list[tuple[float, float | None, float]]:
+    trace = open_trace(source)
+    assert "left_out" not in trace.about
+    return [
+        (at / 1e9, None if time == ENDLESS else time / 1e9, trace.kinds[kind].resources.nano_cpus / 1e9)
+        for at, time, kind in zip(trace.at.tolist(), trace.lifetime.tolist(), trace.kind.tolist(), strict=True)
+    ]
+
+
+def advice(opener: Callable[[str], object], source: str) -> str:
+    with pytest.raises(api.InvalidSpec) as error:
+        opener(source)
+    return shlex.split(re.findall("'csv:.*?'", str(error.value))[0])[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("task_id,duration,cpus\n1,30,1\n2,1200,2", [(0, 30, 1), (0, 1200, 2)]),
+        ("pid,arrival_time,burst_time\nP1,0,30\nP2,4,1200", STREAM),
+        ("job,release_date,p_j\n1,0,30\n2,4,1200", STREAM),
+        ("cloudletId,Length(MI),fileSize,pes\n0,30,9,1\n1,1200,9,4", [(0, 30, 1), (0, 1200, 4)]),
+        ("name,cpus,memory,duration\na,1,1GiB,30\nb,1,1GiB,1200", BAG),
+        ("name,cpu,burst_time\na,1,30\nb,1,1200", BAG),
+        ("task,exec_time_min,priority\na,0.5,high\nb,20,1\nTotal,20.5,1", BAG),
+        ("length\n30\n1200", BAG),
+        ("arrival,length,ram_mb\n0,30,64\n4,1200,64", STREAM),
+        ("30\n1200", BAG),
+    ],
+)
+def test_a_task_list_is_the_same_however_it_is_saved(text: str, expected: object) -> None:
+    for variant in VARIANTS:
+        assert tasks(save(variant(text))) == expected, variant(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("node_id,cpu,memory_gb\n7,2,4\n8,4,8", [("7", 2, 4, None), ("8", 4, 8, None)]),
+        ("cpus,memory,count\n2,4GiB,2", [("node-1", 2, 4, None), ("node-2", 2, 4, None)]),
+        ("vm_id,mips\n0,500\n1,2500", [("0", 1, 1024, "500"), ("1", 1, 1024, "2500")]),
+        ("name,cpus,memory,speed,runtime\n1,2,4GiB,1.5,runc", [("1", 2, 4, "1.5")]),
+        ("name,cpus,memory,speed\n1,2,4GiB,10GbE", [("1", 2, 4, None)]),
+        ("500\n2500", [("node-1", 1, 1024, "500"), ("node-2", 1, 1024, "2500")]),
+    ],
+)
+def test_a_machine_list_is_the_same_however_it_is_saved(text: str, expected: object) -> None:
+    for variant in VARIANTS:
+        found = [
+            (one.name, one.resources.nano_cpus / 1e9, one.resources.memory_bytes >> 30, one.labels.get("speed"))
+            for one in open_cluster(save(variant(text))).machines
+        ]
+        assert found == expected, variant(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("id,deadline,workload,ram,timestamp\n1,5000,30,512,0\n2,5000,1200,64,4", STREAM),
+        ("id,time\n1,30\n2,1200", BAG),
+        ("task_id,mips\n1,30\n2,1200", BAG),
+        ("id,length,execution_time\n1,30,3\n2,1200,120", BAG),
+        ("// tasks (id, work);\nT: 2;\n0;1200\n1;30", BAG[::-1]),
+        ("id;length\n1;30\n2;1,200", BAG),
+        ("id,instructions\n1,30000000\n2,9000000000", [(0, 30, 1), (0, 9000, 1)]),
+        ("arrival,lifetime,cpus\n46000.5,30,1\n46000.5000462963,1200,1", STREAM),
+    ],
+)
+def test_an_ambiguous_table_is_read_after_one_step(text: str, expected: object) -> None:
+    assert tasks(advice(open_trace, save(text))) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "expected"),
+    [
+        ('id,length\n1,30\n2,"1,200"', "", BAG),
+        ("id;length\n1;30\n2;1,200.0", "", BAG),
+        ("id;length\n1;30,0\n2;1 200", "", BAG),
+        ("id;length\n1;30\n2;1.200", "?decimal=comma", BAG),
+        ("length\n30\n1,200\n1,200\n1,200", "?decimal=point", [*BAG, BAG[1], BAG[1]]),
+        ("length\n0,5\n1,25", "", [(0, 0.5, 1), (0, 1.25, 1)]),
+        ('[{"length": 30}, {"length": 1200}]', "", BAG),
+        ("arrival,length\n1/12/2026 11:59:58 PM,30\n1/13/2026 12:00:02 AM,1200", "", STREAM),
+        ("arrival,length\n31/01/2026 23:59:56,30\n01/02/2026,1200", "", STREAM),
+        ("arrival,length\n0,30\n45000.50000000001,1", "", [(0, 30, 1), (45000.5, 1, 1)]),
+        ("arrival,lifetime\n0,30\n4,1200", "?cpus==1", STREAM),
+        ("arrival;lifetime\n0;1,200", "", [(0, 1.2, 0)]),
+        ("arrival,end,length,memory,pes\n0,30,7,1GiB,2", "", [(0, 30, 0)]),
+        ("cpus,memory\n2,1GiB", "", [(0, None, 2)]),
+        ("3\n12" + "\n7" * 12, "", [(0, 7, 1)] * 12),
+        ("2\n7\n7", "", [(0, 2, 1), (0, 7, 1), (0, 7, 1)]),
+    ],
+)
+def test_notations(text: str, settings: str, expected: object) -> None:
+    assert tasks(save(text) + settings) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "key", "words"),
+    [
+        ("id,length\n1,30", "notes", "--plugin speed.*arrive at 0.*one CPU"),
+        ("mips\n500", "notes", "numbered.*one CPU.*1TiB.*without --plugin speed"),
+        ("arrival,lifetime\n0,30", "notes", "reserve none"),
+        ("arrival,cpus,dauer\n0,1,30", "notes", "no task ends; add .lifetime=dauer"),
+        ("arrival,cpus,total_exec\n0,1,30", "doubts", "no task ends; add .lifetime=total_exec"),
+        ("id,length\n1,30\n2,", "doubts", "never end: 1"),
+        ("arrival,length\n46000,30", "notes", "arrival=arrival:d"),
+        ("arrival,length\n46000.5,30", "doubts", "arrival=arrival:d"),
+    ],
+)
+def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
+    about = open_trace(save(text)).about
+    assert re.search(words, " ".join(about[key]))
+    assert ("doubts" in about) == (key == "doubts")
+
+
+def test_a_value_is_not_mistaken_for_a_column() -> None:
+    with pytest.raises(api.InvalidSpec, match="column 1, which is task_id; write cpus==1"):
+        open_trace(save("task_id,duration\n7,30") + "?cpus=1")
+    assert tasks(save("width,duration\n7,30") + "?cpus=1") == [(0, 30, 7)]
+
+
+def test_machines_need_a_unit_of_memory_and_are_no_tasks() -> None:
+    [machine] = open_cluster(advice(open_cluster, save("id,n_proc,ram\n1,2,512"))).machines
+    assert machine.resources == api.Resources(2 * 10**9, 512 << 20)
+    with pytest.raises(api.InvalidSpec, match="has no machines"):
+        open_cluster(save("id,length,cpus\n1,30,1"))
+
+
+def test_percentages_of_planetlab_are_no_run_times() -> None:
+    for text, name, form in (
+        ("7\n" * 288, "a.txt", "planetlab"),
+        ("7\n" * 20, "a", "planetlab"),
+        ("700\n" * 20, "a", "csv"),
+    ):
+        assert open_trace(save(text, name)).about["format"] == form
