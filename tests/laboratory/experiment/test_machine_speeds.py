@@ -84,6 +84,29 @@ def test_the_examples_skip_machines_that_are_too_small(table, policy):
     assert [job.end_seconds for job in result.jobs] == [10, 10]
 
 
+@pytest.mark.parametrize(
+    ("rows", "requested"),
+    [
+        (("id,length", "1,40000"), 40000),
+        (("job_id,length,priority", "1,40000,2"), 40000),
+        (("job_id,burst_time", "1,40000"), 40000),
+        (("job,length,requested", "1,40000,50000"), 50000),
+    ],
+)
+def test_tables_with_lengths_and_mips(table, rows, requested):
+    result = run_workload(table(*rows), table("name,mips", "vm,1000", name="vms.csv"), plugins=["speed"], queue="sjf")
+    assert [(job.requested_seconds, job.end_seconds) for job in result.jobs] == [(requested, 40)]
+    assert result.at[-1] <= 40
+
+
+@pytest.mark.parametrize(
+    ("column", "count", "plugins"), [("lifetime", 1, ["speed"]), ("length", 2, ["speed"]), ("length", 1, [])]
+)
+def test_a_log_of_jobs_keeps_its_run_times_unknown(table, column, count, plugins):
+    jobs = table(f"job,arrival,cpus,count,{column}", f"a,0,1,{count},100")
+    assert not run_workload(jobs, FAST, plugins=plugins, queue="sjf").jobs[0].requested_seconds
+
+
 def test_gangs_stay_beside_tasks(table):
     tasks = table(f"job,{HEAD},count", "a,0,1,100,2") + " + " + table(f"{HEAD},count", "0,1,100,3", name="more.csv")
     assert sorted(job.tasks for job in run_workload(f"{tasks} | jobs:per=task", FAST).jobs) == [1, 1, 1, 2]
