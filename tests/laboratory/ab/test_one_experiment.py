@@ -201,7 +201,7 @@ def test_compare_points_to_the_scheduler_of_kubernetes(baseline):
     [
         ("log-1.swf", "", "", "log-1.swf?per=job"),
         ("log-{seed}.swf", "", "", "swf:log-{seed}.swf?per=job"),
-        ("poisson:tasks={seed}", "", "", "poisson:tasks={seed}"),
+        ("poisson:tasks={seed} | jobs", "", "", "poisson:tasks={seed} | jobs"),
         ("log-1.swf", "2x4cpu/8GiB", "", "log-1.swf"),
         ("log-1.swf", "", "2x4cpu/8GiB", "log-1.swf"),
     ],

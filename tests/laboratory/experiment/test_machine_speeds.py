@@ -9,6 +9,10 @@ from command_line import run_command
 from docs.manual import ROOT
 
 from swarmlab.api import InvalidSpec
+from swarmlab.laboratory.experiment.conditions import ExperimentInputs
+from swarmlab.laboratory.experiment.default_workloads import with_jobs_for_all
+from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
+from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.python_run import run_workload
 
 HEAD = "arrival,cpus,lifetime"
@@ -36,7 +40,9 @@ def serve_in_order(lengths, speeds):
 
 
 @pytest.mark.parametrize("policy", ["min_min", "max_min", "fcfs"])
-@pytest.mark.parametrize("size", [pytest.param(size, marks=[pytest.mark.long] * (size > 20)) for size in SIZES])
+@pytest.mark.parametrize(
+    "size", [pytest.param(size, marks=pytest.mark.long if size > 20 else pytest.mark.slow) for size in SIZES]
+)
 def test_makespans_are_those_of_the_textbook(table, size, policy):
     rng = random.Random(size)
     lengths = rng.sample(range(1000, 900_000), size)
@@ -160,3 +166,19 @@ def test_all_arms_run_the_same_jobs(table, flags, ends):
     done = run_command(["ab", "--workload", table(f"{HEAD},count", "0,1,100,5"), *setting.split()])
     effects = {effect["metric"]: effect for effect in json.loads(done.out)["comparisons"][0]["effects"]}
     assert [effects["makespan_seconds"][arm] for arm in ("baseline", "candidate")] == ends
+
+
+@pytest.mark.parametrize(
+    ("queues", "has_speeds", "changes"),
+    [(("", ""), False, False), (("", ""), True, True), (("", "sjf"), False, True), (("sjf", ""), True, False)],
+)
+@pytest.mark.parametrize(("shared", "own"), [(FAST, ""), ("", FAST)])
+def test_only_unlike_arms_get_the_transform(queues, has_speeds, changes, shared, own):
+    first, second = (LoadedArm(Arm(strategy="spread", queue=queue, cluster=own)) for queue in queues)
+    inputs = ExperimentInputs(workload="poisson:tasks=2 | failures", cluster=shared)
+    assert (with_jobs_for_all(inputs, [first, second._replace(has_speeds=has_speeds)]) != inputs) == changes
+
+
+def test_tasks_with_a_node_are_no_task_list(table):
+    with pytest.raises(InvalidSpec, match="no jobs"):
+        run_workload(table(f"{HEAD},node", "0,1,5,node-1"), FAST, plugins=["speed"])
