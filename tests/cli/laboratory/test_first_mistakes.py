@@ -31,3 +31,7 @@ def test_a_number_keeps_its_unit_at_any_width():
         lines = wrap_with_units(text, width)
         assert " ".join(lines) == text
         assert not any(line[-1].isdigit() for line in lines)
+
+
+def test_a_name_with_a_space_is_no_list():
+    assert "did you mean spread" in run_command(["ab", "--candidate", "spread "]).err

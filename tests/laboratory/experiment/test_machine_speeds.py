@@ -182,3 +182,9 @@ def test_only_unlike_arms_get_the_transform(queues, has_speeds, changes, shared,
 def test_tasks_with_a_node_are_no_task_list(table):
     with pytest.raises(InvalidSpec, match="no jobs"):
         run_workload(table(f"{HEAD},node", "0,1,5,node-1"), FAST, plugins=["speed"])
+
+
+def test_an_elastic_task_list_has_no_idle_rest(table):
+    tasks = table(HEAD, "0,1,100") + " | jobs:per=task | elastic:max=4"
+    result = run_workload(tasks, "1x4cpu/1GiB", plugins=["speed"], queue=ROOT / "examples/policies/equal_shares.py")
+    assert result.at[-1] <= result.jobs[0].end_seconds == 25
