@@ -18,6 +18,7 @@ ROW_ID = re.compile(r"(task|job|cloudlet|process|p|node|vm|machine|host)?(id|no|
 #: Parts of headers that may be those of run times, the likeliest first, and of arrivals.
 _RUN_TIMES = ("durat|burst|exec|runt|proc.*time|length|instr|cycle", "work|comput|mips|flop", "size|time")
 _ARRIVAL = re.compile(r"^(?!inter).*(arriv|submi|releas|creat|generat|timestamp)|^(at|t|time|date|datetime)$")
+_CPUS, _SPEEDS = "cpu|core|proc", "mips|speed|rate|hz|flop"
 #: A first number that is at least this, and counts the others, is no coincidence.
 _LEAST_COUNT = 10
 
@@ -53,8 +54,9 @@ def complete_machines(table: TextTable) -> None:
     """Add the sizes that a table of machines lacks, with a remark about each. Raises as `complete_tasks`."""
     questions = _ask_memory_unit(table)
     if "cpus" not in table and "speed" not in table:
-        guess = _guess_column(table, ("cpu|core|proc",))
-        questions[f"cpus={guess}"] = "no column has the CPUs; speed=COLUMN names one with speeds"
+        guess = _guess_column(table, (_SPEEDS, _CPUS))
+        column = "cpus" if re.search(_CPUS, guess) and not re.search(_SPEEDS, guess) else "speed"
+        questions[f"{column}={guess}"] = "no column cpus or speed"
     _refuse(table, questions)
     if "name" not in table:
         _leave_out_totals(table)

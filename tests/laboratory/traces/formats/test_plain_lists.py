@@ -161,6 +161,8 @@ def test_a_value_is_not_mistaken_for_a_column() -> None:
 def test_machines_need_a_unit_of_memory_and_are_no_tasks() -> None:
     [machine] = open_cluster(advice(open_cluster, save("id,n_proc,ram\n1,2,512"))).machines
     assert machine.resources == api.Resources(2 * 10**9, 512 << 20)
+    assert advice(open_cluster, save("0;5.7\n1;2.5")) == "csv:t.csv?speed=2"
+    assert advice(open_cluster, save("id,cpu_ghz\n1,2")) == "csv:t.csv?speed=cpu_ghz"
     with pytest.raises(api.InvalidSpec, match="has no machines"):
         open_cluster(save("id,length,cpus\n1,30,1"))
 
