@@ -2,6 +2,7 @@
 
 # GitLab checks only the merge request pipeline before a merge. These rules add your jobs that have no `rules` to it.
 # Merge them into your own `workflow`, if any. Jobs with `rules` or `only` must allow merge requests themselves.
+# The `workflow` applies to your whole pipeline, also if you `include` this file.
 workflow:
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"

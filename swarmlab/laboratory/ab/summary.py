@@ -13,6 +13,8 @@ from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
 from swarmlab.laboratory.experiment.meters.measures import (
     ADVISORY,
     ESTIMATES,
+    EXPOSED_NODE,
+    EXPOSED_ZONE,
     has_jobs,
 )
 
@@ -272,10 +274,14 @@ def describe_possible_loss(comparison: Comparison) -> str:
     name, info = effect.info.text, effect.info
     if amount is None:
         return f"Too few seeds differ to bound the loss: {name} is worse at {effect.worse_seeds} of {comparison.seeds}."
+    if effect.metric in (EXPOSED_NODE, EXPOSED_ZONE) and not effect.is_own:
+        share, amount = None, min(amount, 1.0 - effect.baseline)  # At worst, all services are exposed.
     unit = " percentage points" if info.unit == " %" else info.unit
     size = f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{unit}"
     unbounded = [one.info.text for one, _, end in ends if end is None]
     rest = f" Too few seeds differ to bound {_list_some(unbounded)}." if unbounded else ""
+    if effect.verdict == WORSE:
+        return f"The loss in {name} is significant, and may reach {size}.{rest}"
     return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"
 
 

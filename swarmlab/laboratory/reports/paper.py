@@ -239,6 +239,7 @@ def _changes_to_latex(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> 
                     cells = [*map(_escape, names[skipped:]), *_format_changes(effect, label)]
                     body.append(" & ".join(cells) + r" \\")
     caption = list(dict.fromkeys(map(describe_method, sweep.reports)))
+    caption.append("A dash marks a value that the runs do not bound.")
     return _wrap_table(sweep, "swarmlab-changes", caption, "llllrrr"[skipped:], body)
 
 
@@ -246,15 +247,19 @@ def _format_changes(effect: MetricChange, label: MetricLabel) -> tuple[str, str]
     """Return the difference and the relative change. Lower bounds tell neither."""
     if effect.lower_bounds:
         return "--", "--"
-    return (
-        _format_estimate(label.factor, effect.difference, effect.t_low, effect.t_high),
-        _format_estimate(100, effect.change, effect.fieller_low, effect.fieller_high),
-    )
+    difference = _format_estimate(label.factor, effect.difference, effect.t_low, effect.t_high)
+    if effect.t_low is not None and effect.fieller_low is None:
+        return difference, "--"  # The baseline's mean may be 0.
+    return difference, _format_estimate(100, effect.change, effect.fieller_low, effect.fieller_high)
 
 
 def _format_estimate(factor: float, *values: float | None) -> str:
     """Return an estimate, followed by the ends of its interval if it has one."""
-    numbers = [format_difference(factor * value) for value in values if value is not None]
+    scaled = [round(factor * value, 9) for value in values if value is not None]
+    numbers = list(map(format_difference, scaled))
+    if len(set(numbers)) < len(set(scaled)):  # A narrow interval needs more digits.
+        decimals = max(0, 1 - math.floor(math.log10(max(scaled) - min(scaled))))
+        numbers = [f"{value:+.{decimals}f}" for value in scaled]
     middle, *ends = [number.replace(",", "").replace("-", "$-$") for number in numbers] or ["--"]
     return f"{middle} [{', '.join(ends)}]" if ends else middle
 

@@ -194,4 +194,4 @@ def test_the_headline_of_several_candidates_estimates_the_seeds(has_instances):
 def test_the_certain_loss_of_a_trade_off_is_a_possible_loss():
     found = compare(imbalance_cpu=[-20] * 30, imbalance_memory=[each + 20 for each in NOISE])
     assert (found.verdict, found.open_losses) == ("inconclusive", ())
-    assert "memory imbalance may be worse by 21." in describe_possible_loss(found)
+    assert "memory imbalance is significant, and may reach 21." in describe_possible_loss(found)

@@ -93,6 +93,18 @@ def test_an_inconclusive_test_names_the_largest_possible_loss():
     assert not describe_possible_loss(judge("a", imbalance_cpu=0.9))
 
 
+@pytest.mark.parametrize(
+    ("exposures", "end"), [([1, 1, 0.1], "may be worse by 80"), ([0.9, 0.9, 0.9], "is significant, and may reach 70")]
+)
+def test_a_possible_loss_exposes_at_most_all_services(exposures, end):
+    old = {"imbalance_cpu": 0.4, "exposed_node": 0.2}
+    pairs = [(old, {"imbalance_cpu": 0.2, "exposed_node": share}) for share in exposures]
+    comparison = compare_arms("new", pairs, seen=[3], planned=3, rules=ComparisonRules())
+    assert describe_possible_loss(comparison).endswith(f"exposure {end} percentage points.")
+    own = replace(comparison, effects=tuple(replace(one, is_own=True) for one in comparison.effects))
+    assert describe_possible_loss(own).endswith(" %.")
+
+
 def test_an_absolute_loss_of_a_share_is_in_percentage_points():
     comparison = judge("a", noise=3, imbalance_memory=0.02)
     [high] = (effect.high for effect in comparison.effects if effect.metric == "imbalance_memory")

@@ -19,7 +19,7 @@ from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.reports.chart import ARMS
 from swarmlab.laboratory.reports.mean_charts import MetricLabel, bar_chart, compute_means, label_metric, line_chart
-from swarmlab.laboratory.reports.paper import _escape, _format_changes, write_paper
+from swarmlab.laboratory.reports.paper import _changes_to_latex, _escape, _format_changes, write_paper
 from swarmlab.laboratory.reports.report_text import describe_method
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 
@@ -161,6 +161,31 @@ def test_the_caption_says_what_the_time_of_a_rebalancer_excludes(tmp_path, mover
     assert ("search for moves" in (tmp_path / "table.tex").read_text()) == bool(movers)
 
 
+@pytest.mark.parametrize(
+    ("workloads", "rare", "columns", "start"),
+    [
+        (("w",), 0, "lllrrr", "new & old & density & 3"),
+        (("v", "w"), 2, "llllrrr", "w & new & old & density & 3 (2 differing)"),
+    ],
+)
+def test_the_table_of_changes_names_workloads_and_rare_differences(workloads, rare, columns, start):
+    [one] = a_report().comparisons
+    effects = replace(one.effects[0], rare_seeds=rare), replace(one.effects[0], metric="hidden")
+    report = replace(a_report(), comparisons=(replace(one, candidate="new", effects=effects),))
+    sweep = SweepReport(verdict="better", workloads=workloads, reports=(report,) * len(workloads))
+    lines = _changes_to_latex(sweep, {"packing": MetricLabel("density", 100, "")}).splitlines()
+    assert lines[lines.index(r"\bottomrule") - 1] == rf"{start} & +40 & -- \\"
+    assert rf"\begin{{tabular}}{{{columns}}}" in lines
+
+
+def test_two_seeds_have_intervals_and_one_has_none():
+    assert ["paired t" in describe_method(replace(a_report(), seeds=count)) for count in (1, 2)] == [False, True]
+    pairs = [({"moves": 1}, {"moves": 2}), ({"moves": 1}, {"moves": 4})]
+    effect = measure_without_verdict(pairs, "moves")
+    assert with_plain_intervals(effect, pairs, 0.05).t_high == pytest.approx(2 + 12.7062)
+    assert with_plain_intervals(replace(effect, difference=np.inf), pairs, 0.05).t_high is None
+
+
 def test_greek_letters_become_formulas():
     assert _escape("λ=2 ω Σ Ω") == r"$\lambda$=2 $\omega$ $\Sigma$ $\Omega$"
 
@@ -208,7 +233,10 @@ def test_scipy_reproduces_the_plain_intervals_from_the_written_runs(tmp_path, mo
     [
         ([2, 2, 2], [3, 4, 5], (), ("+2 [$-$0.484, +4.48]", "+100 [$-$24.2, +224]")),
         ([-2, -2, -2], [-1, 0, 1], (), ("+2 [$-$0.484, +4.48]", "+100 [$-$24.2, +224]")),
-        ([0, 0, 6], [1, 2, 9], (), ("+2 [$-$0.484, +4.48]", "+100")),
+        ([0, 0, 6], [1, 2, 9], (), ("+2 [$-$0.484, +4.48]", "--")),
+        ([1, 1, 1], [100.99, 101, 101.01], (), ("+100.000 [+99.975, +100.025]", "+10000 [+9998, +10002]")),
+        ([1, 2, 3], [0, 0, 0], (), ("$-$2 [$-$4.48, +0.484]", "--")),
+        ([2, 2, 2], [3, 3, 3], (), ("+1 [+1, +1]", "+50 [+50, +50]")),
         ([0, 0, 0], [1, 2, 3], (), ("+2 [$-$0.484, +4.48]", "--")),
         ([2], [4], (), ("+2", "+100")),
         ([2, 2, 2], [3, 4, 5], ("baseline",), ("--", "--")),
