@@ -58,11 +58,14 @@ def _rewrite_thousands(table: TextTable, *, may_guess: bool) -> None:
 
 
 def _find_decimal_sign(table: TextTable, *, may_guess: bool) -> str:
-    """Return "point" if commas separate thousands, and nothing if the table keeps its own sign."""
+    """Return "point" or "comma" if the cells show the decimal sign, and nothing if the table keeps its own."""
     cells = _find_cells(table, _AMOUNTS, ",")
     if any(_DECIMAL_COMMA.fullmatch(cell) and not _COMMAS.fullmatch(cell) for cell in cells):
-        table.has_decimal_comma |= not _find_cells(table, _AMOUNTS, "[.]")
-        return ""
+        if table.has_decimal_comma:
+            return ""
+        # A cell such as 1.200,5 shows what the other points mean.
+        with_points = _find_cells(table, _AMOUNTS, "[.]")
+        return "comma" if not with_points or any(map(_POINTS.fullmatch, set(with_points) & set(cells))) else ""
     grouped = list(filter(_COMMAS.fullmatch, cells))
     if not grouped:
         return ""

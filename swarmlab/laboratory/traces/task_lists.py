@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES
+from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, is_endless
 from swarmlab.laboratory.traces.column_names import LENGTHS, TASK_NAMES, ColumnNames, squeeze
 from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.tables import TextTable
@@ -29,11 +29,14 @@ def complete_tasks(table: TextTable) -> None:
     Raises:
         InvalidSpec: A column or a unit is ambiguous. The message has the settings for all of them.
     """
+    if not len(table):
+        return
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     lacks_cpus = not any(size in table for size in ("cpus", "gpu", "generic"))
     is_list = _is_list(table, has_sizes=has_sizes)
     questions = _ask_memory_unit(table)
     if is_list:
+        _leave_out_totals(table)
         questions = _ask_run_time(table, has_sizes=has_sizes) | questions
         questions |= _ask_arrival(table, list(questions))
         if questions and has_sizes and lacks_cpus:
@@ -42,7 +45,6 @@ def complete_tasks(table: TextTable) -> None:
     _refuse(table, questions)
     _describe_run_times(table, is_list=is_list)
     if "arrival" not in table:
-        _leave_out_totals(table)
         _fill(table, "arrival", "0", "all tasks arrive at 0")
     if lacks_cpus and is_list:
         _fill(table, "cpus", "1", "each task takes one CPU")
@@ -112,7 +114,7 @@ def _refuse(table: TextTable, questions: dict[str, str]) -> None:
 def _read_numbers(table: TextTable, column: str) -> list[float]:
     """Return the different numbers of a column; nothing if any cell is something else."""
     try:
-        return [float(table.plain(cell)) for cell in dict.fromkeys(table.peek(column)) if cell.lower() not in EMPTY]
+        return [float(table.plain(cell)) for cell in dict.fromkeys(table.peek(column)) if not is_endless(cell)]
     except ValueError:
         return []
 

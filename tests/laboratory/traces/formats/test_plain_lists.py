@@ -95,6 +95,7 @@ def test_a_machine_list_is_the_same_however_it_is_saved(text: str, expected: obj
     ("text", "expected"),
     [
         ("id,deadline,workload,ram,timestamp\n1,5000,30,512,0\n2,5000,1200,64,4", STREAM),
+        ("cpus,work\n2,30", [(0, 30, 2)]),
         ("id,time\n1,30\n2,1200", BAG),
         ("task_id,mips\n1,30\n2,1200", BAG),
         ("id,length,execution_time\n1,30,3\n2,1200,120", BAG),
@@ -124,6 +125,13 @@ def test_an_ambiguous_table_is_read_after_one_step(text: str, expected: object) 
         ("arrival,lifetime\n0,30\n4,1200", "?cpus==1", STREAM),
         ("arrival;lifetime\n0;1,200", "", [(0, 1.2, 0)]),
         ("arrival,end,length,memory,pes\n0,30,7,1GiB,2", "", [(0, 30, 0)]),
+        ('id,length\n1,1.200\n2,"1.200,5"', "", [(0, 1200, 1), (0, 1200.5, 1)]),
+        ("id;length\n1;0,5\n2;1,200", "", [(0, 0.5, 1), (0, 1.2, 1)]),
+        ("id,arrival,length\na,0,30\nb,4,1200\nTotal,4,1230", "", STREAM),
+        ("id,length\n1,30\n2,inf", "", [(0, 30, 1), (0, None, 1)]),
+        ("id,length,duration\n1,7,30", "?lifetime=duration", BAG[:1]),
+        ("My tasks\nid, length\n1, 30\n2, 1200", "", BAG),
+        ("10" + "\n10" * 10, "?lifetime=1", [(0, 10, 1)] * 11),
         ("cpus,memory\n2,1GiB", "", [(0, None, 2)]),
         ("3\n12" + "\n7" * 12, "", [(0, 7, 1)] * 12),
         ("2\n7\n7", "", [(0, 2, 1), (0, 7, 1), (0, 7, 1)]),
@@ -142,6 +150,9 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("arrival,cpus,dauer\n0,1,30", "notes", "no task ends; add .lifetime=dauer"),
         ("arrival,cpus,total_exec\n0,1,30", "doubts", "no task ends; add .lifetime=total_exec"),
         ("id,length\n1,30\n2,", "doubts", "never end: 1"),
+        ("id,length\n1,30\n2,-1", "doubts", "never end: 1"),
+        ("id,arrival,end\n1,0,46000", "notes", "^(?!.*spreadsheet).*one CPU"),
+        ('[{"mips": 500}]', "notes", "numbered"),
         ("arrival,length\n46000,30", "notes", "arrival=arrival:d"),
         ("arrival,length\n46000.5,30", "doubts", "arrival=arrival:d"),
     ],
@@ -150,6 +161,21 @@ def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
     about = open_trace(save(text)).about
     assert re.search(words, " ".join(about[key]))
     assert ("doubts" in about) == (key == "doubts")
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "words"),
+    [
+        ("cpus,end\n1,30", "", "no column has run times"),
+        ("duration,id\n30,1", "?cpus=1", "which is duration"),
+        ("id,duration\n1,30", "?cpus=4", "COLUMN==4"),
+        ("id,duration", "", "no row below the header"),
+        ("some words", "", "unknown format"),
+    ],
+)
+def test_errors(text: str, settings: str, words: str) -> None:
+    with pytest.raises(api.InvalidSpec, match=words):
+        open_trace(save(text) + settings)
 
 
 def test_a_value_is_not_mistaken_for_a_column() -> None:
