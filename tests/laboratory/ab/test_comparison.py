@@ -136,6 +136,12 @@ def test_units_are_optional_and_unknown_metrics_are_rejected() -> None:
         _compare(BASE, BASE, "pending_seconds_p99", measures=parse_measures(["pendin_seconds_p99:lower"]))
 
 
+@pytest.mark.parametrize(("metric", "error"), [("exposed_node", "fewer than two zones"), ("moves", "no run has")])
+def test_zone_exposure_needs_services_and_zones(metric: str, error: str) -> None:
+    with pytest.raises(InvalidSpec, match=error):
+        _compare(BASE, BASE, metric, gates=(parse_gate("exposed_zone <= +0.02"),))
+
+
 def test_few_seeds_use_students_t() -> None:
     """Three differences of 1.0, 1.1 and 1.05: t(0.975, 2) is 4.3027."""
     [found] = intervals(np.array([[1.0], [1.1], [1.05]]), [3], 3, 0.05)

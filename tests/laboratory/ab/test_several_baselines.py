@@ -32,10 +32,8 @@ class NormalRuns:
         for job in jobs:
             self.runs[key := f"{job.arm} {job.run.seed}"] += 1
             metrics = {"moves": random.Random(key).gauss(*self.arms[job.arm])}
-            yield (
-                job,
-                FailedRun(error="no") if key == "flaky 2" else RunResult(run=job.run, metrics=metrics, log_sha256=key),
-            )
+            fails = key == "flaky 2" or job.arm == "broken"
+            yield job, FailedRun(error="no") if fails else RunResult(run=job.run, metrics=metrics, log_sha256=key)
 
 
 def judge(metric="moves", gates=(), first_seed=1, **arms):
@@ -73,6 +71,11 @@ def test_the_headline_names_the_strongest_baseline(more, verdict, strongest, sta
 def test_a_seed_at_which_a_baseline_fails_counts_for_none():
     report = judge(a=(30, 1), flaky=(20, 1), c=(20, 1), mine=(5, 1))
     assert {one.seeds for one in report.all_comparisons} == {report.seeds - 1}
+
+
+def test_a_baseline_that_always_fails_leaves_the_others_their_seeds():
+    report = judge(a=(30, 1), broken=(20, 1), c=(20, 1), mine=(5, 1))
+    assert {one.baseline for one in report.all_comparisons if one.seeds} == {"a", "c"}
 
 
 def test_all_baselines_are_in_curves_and_test_results():

@@ -259,6 +259,10 @@ def find_metric(name: str, metrics: Iterable[str]) -> str:
             "metric 'broken_affinity': an arm has no weighted terms, wanted: such terms in all arms. To judge a plugin "
             "that adds terms, give it the hook swarmlab_measure, which then measures all arms"
         )
+    if name == EXPOSED_ZONE and EXPOSED_NODE in known:
+        raise api.InvalidSpec(
+            f"metric {name!r}: the nodes have fewer than two zones, wanted: different values of the node label `zone`"
+        )
     hint = api.did_you_mean(get_close_matches(name, known, n=3)) or "."
     raise api.InvalidSpec(f"no run has a metric {name!r}{hint} There are: {', '.join(known)}")
 
