@@ -9,10 +9,10 @@ gets only the entries that are new or whose shape has room, as far as `PlanShort
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice, pairwise
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 from msgspec.structs import replace
@@ -31,6 +31,27 @@ LEAST_BACKLOG = 10
 #: Up to so many entries, it is faster to check the shape of each than to compare all sizes at once.
 FEW_ENTRIES = 30
 _FIRST = attrgetter("first")
+T = TypeVar("T")
+
+
+class _ListEnd(Sequence[T]):
+    """A list from one place on, until that list changes. A round splits off a few tasks, and copies only these."""
+
+    def __init__(self, items: list[T], first: int = 0) -> None:
+        self._items, self._places = items, range(first, len(items))
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def __iter__(self) -> Iterator[T]:
+        return islice(self._items, self._places.start, None)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if not isinstance(index, slice):
+            return self._items[self._places[index]]
+        if index == slice(index.start, None):
+            return _ListEnd(self._items, self._places[index].start)
+        return tuple(map(self._items.__getitem__, self._places[index]))
 
 
 class BacklogEntry(NamedTuple):
@@ -136,7 +157,7 @@ class Backlog:
         else:
             service = self._versions[key[0]] = snapshot.service(key[0])
             self._services.setdefault(key[0], set()).add(key)
-            batches = [TaskBatch(name_batch(key, tasks[0]), tuple(tasks), tuple(names))]
+            batches = [TaskBatch(name_batch(key, tasks[0]), _ListEnd(tasks), _ListEnd(names))]
         groups = [to_group(batch.id, batch.tasks[0], service, len(batch.tasks)) for batch in batches]
         entry = self._entries[key] = BacklogEntry(
             batches,

@@ -34,9 +34,9 @@ class TaskBatch(api.Value, frozen=True):
     """Equal tasks, oldest first."""
 
     id: str
-    tasks: tuple[api.Task, ...]
+    tasks: Sequence[api.Task]
     #: Their ids, read while the tasks are in the cache of the processor. Later, in a large round, it takes much longer.
-    names: tuple[api.TaskId, ...]
+    names: Sequence[api.TaskId]
     #: Each needs a node without another task of its service.
     is_apart: bool = False
 
