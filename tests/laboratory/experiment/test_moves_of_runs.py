@@ -141,7 +141,8 @@ def test_arms_differ_in_who_moves():
 
 
 def test_the_default_workload_of_a_rebalancer_has_something_to_move():
-    assert output("ab -q --jobs 1 --seeds 6 --candidate-plugin ./level.py").startswith("spread + level is better than")
+    text = output("ab -q --jobs 1 --seeds 6 --candidate-plugin ./level.py --metric imbalance_tasks")
+    assert text.startswith("spread + level is better than")
 
 
 @pytest.mark.parametrize(
