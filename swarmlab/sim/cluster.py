@@ -204,6 +204,7 @@ class SimCluster:
         self._placement: tuple[SchedulerColumns, Snapshot] | None = None
         self.last_commit = self.events.now
         self.models = FaultModels(config.network, config.tasks, config.commits)
+        self._powered_off: set[api.NodeId] = set()
         self._by_name: dict[str, SimWorker] = {}
         self._by_id: dict[str, SimWorker] = {}
         synchronous = config.commits == CommitModel() and config.managers == 1
@@ -255,6 +256,10 @@ class SimCluster:
     def count_waiting(self) -> int:
         """Return the number of tasks that wait for a node."""
         return sum(task.status.state == api.TaskState.PENDING and is_pending(task) for task in self.view.tasks())
+
+    def has_power(self, node_id: api.NodeId) -> bool:
+        """Return whether a machine has not failed, whatever the managers have noticed."""
+        return node_id not in self._powered_off
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` at this instant."""
@@ -325,6 +330,7 @@ class SimCluster:
         worker = self.worker(name)
         if worker.agent is not None:
             raise api.Precondition(f"worker {name} is already running")
+        self._powered_off.discard(worker.node_id)
 
         def timers(fire: Callable[[str, str], None]) -> Timers:
             worker.timers = Timers(self.events, fire)
@@ -362,6 +368,7 @@ class SimCluster:
         worker.agent = None
         worker.timers.close()
         if tasks_too:
+            self._powered_off.add(worker.node_id)
             worker.executor.power_off()
             self.network.power_off(worker.node_id)
         else:

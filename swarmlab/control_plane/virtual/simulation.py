@@ -44,6 +44,9 @@ class ObservedCluster(Protocol):
     def count_waiting(self) -> int:
         """Return the number of tasks that wait for a node."""
 
+    def has_power(self, node_id: api.NodeId) -> bool:
+        """Return whether a machine has not failed, whatever the managers have noticed."""
+
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` while `placement` and `count_waiting` have the values of this instant.
 

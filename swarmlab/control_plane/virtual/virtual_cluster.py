@@ -434,6 +434,10 @@ class VirtualCluster(VirtualManager):
             if self.is_connected(task.node_id) or (state > _RUNNING and task.node_id in asleep)
         )
 
+    def has_power(self, node_id: api.NodeId) -> bool:
+        """Return whether a machine has not failed, whatever the managers have noticed."""
+        return node_id not in self._powered_off
+
     def is_connected(self, node_id: api.NodeId) -> bool:
         """Return whether a machine is on, and the managers have not lost it."""
         has_power = node_id not in self._powered_off and node_id not in self._sleeping

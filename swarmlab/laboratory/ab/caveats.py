@@ -48,7 +48,7 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     losses = [] if comparison.undone else undone[:1]
     for names in _WATCHED:
         losses += [effects[name] for name in names if name in effects and _is_much_worse(effects[name], pairs)][:1]
-    losses += [cost for cost in comparison.availability_costs[:1] if not cost.counts]
+    losses += [cost for cost in comparison.availability_costs[:1] if not (cost.counts and cost.verdict == WORSE)]
     if comparison.gates:
         gated = (one.effect.metric for one in comparison.gate_figures)
         metrics = [(old.metrics, new.metrics) for old, new in pairs]

@@ -212,7 +212,9 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     @property
     def availability_costs(self) -> list[MetricChange]:
         """The proven losses of availability, whether they affect the verdict or not."""
-        return [one for one in self.effects if one.metric in AVAILABILITY and one.verdict == WORSE and not one.is_own]
+        effects = [one for one in self.effects if one.metric in AVAILABILITY and not one.is_own]
+        # Among many services, one is less than the smallest relevant difference.
+        return [one for one in effects if one.verdict == WORSE or (one.low or 0.0) > one.floor / 4]
 
     @property
     def others(self) -> list[MetricChange]:

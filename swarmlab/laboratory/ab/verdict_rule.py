@@ -116,12 +116,13 @@ def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:
         exposure = [effect for effect in effects if effect.metric == EXPOSED_NODE]
         for level in levels:
             gains, losses = _with_verdict(level, BETTER), _with_verdict(level, WORSE)
-            # An even load does not make up for services that one failure would stop.
+            # An even load does not make up for services that one failure would stop, nor the reverse.
             peers = [] if any(gain.metric in LOST_WORK for gain in gains) else exposure
-            if _with_verdict(peers, WORSE):
+            if _with_verdict(peers, WORSE) or (gains and gains == exposure and ruling.verdict == WORSE):
                 break
             # Such a loss would make it a trade-off, once it is certain.
-            fears += [effect for effect in (*level, *peers) if effect.may_be_worse and -effect.gain >= effect.floor]
+            fears += [effect for effect in level if effect.may_be_worse and -effect.gain >= effect.floor]
+            fears += [effect for effect in peers if effect.may_be_worse and effect.gain < 0]  # It may be rare.
             if gains and not losses:
                 return _combine([one for one in effects if one.verdict in (BETTER, SAME) or one in fears])
             if losses and not gains:

@@ -242,6 +242,8 @@ def choose_table_metrics(comparisons: Sequence[Comparison]) -> list[str]:
                 objectives.append(one)
     objectives.sort(key=lambda effect: not effect.is_own)
     guardrails = [effect for effect in judged if effect.verdict != SAME]
+    outweighed = (effect for one in comparisons if not one.gates for effect in one.effects if effect.role == "harm")
+    guardrails += [effect for effect in outweighed if effect.verdict == WORSE]
     costs = [cost for one in comparisons for cost in one.availability_costs[:1]]
     others = [one for one in effects if one.is_own or (one.metric == "moves" and (one.baseline or one.candidate))]
     shown = (*objectives, *guardrails, *costs, *others)

@@ -159,22 +159,23 @@ def test_harm_at_one_seed_in_ten_passes_only_if_no_seed_shows_it(harm: float, no
 class RareHarmBackend(SyntheticBackend):
     """The candidate halves the imbalance, and leaves a fifth of the tasks unplaced at some seeds."""
 
-    def __init__(self, is_harmed: Callable[[int], bool], noise: float = 0.02) -> None:
+    def __init__(self, is_harmed: Callable[[int], bool], noise: float = 0.02, harm: str = "unplaced") -> None:
         super().__init__(noise=noise)
-        self._is_harmed = is_harmed
+        self._is_harmed, self._harm = is_harmed, harm
 
     def _result(self, job: RunJob) -> JobResult:
         is_new, seed = job.arm == "new", job.run.seed
         metrics = {
             "imbalance_cpu": Random(f"{job.arm} {seed}").gauss(0.2 if is_new else 0.4, self.noise),
-            "unplaced": 0.2 if is_new and self._is_harmed(seed) else 0.0,
+            self._harm: 0.2 if is_new and self._is_harmed(seed) else 0.0,
         }
         return RunResult(run=job.run, metrics=metrics, log_sha256=job.arm)
 
 
 @pytest.mark.long
-def test_a_gain_seldom_hides_harm_at_one_seed_in_ten() -> None:
-    backend = RareHarmBackend(lambda seed: Random(seed).random() < 0.1)
+@pytest.mark.parametrize("harm", ["unplaced", "exposed_node"])
+def test_a_gain_seldom_hides_harm_at_one_seed_in_ten(harm) -> None:
+    backend = RareHarmBackend(lambda seed: Random(seed).random() < 0.1, harm=harm)
     verdicts = [Trial(a_plan(first_seed=30 * number)).run(backend).verdict for number in range(2000)]
     print("better, of 2,000:", verdicts.count("better"))
     assert 0 < verdicts.count("better") <= 120

@@ -22,6 +22,8 @@ CHANGES = {
     "slightly down": [0.97] * 8,
     "seldom down": [0.1, 1.0, 1.0, 1.0] * 2,
     "up": [1.5] * 8,
+    "slightly up": [1.03] * 8,
+    "once up": [1.3, *[1.0] * 7],
     "equal": [1.0] * 8,
     "perhaps down": [0.2, 1.3] * 4,
     "perhaps up": [1.8, 0.7] * 4,
@@ -77,6 +79,7 @@ def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
         ({"exposed_node": "up", "overloaded_time": "down"}, 0, "inconclusive", "trade-off"),
         ({"exposed_node": "down", "imbalance_cpu": "up"}, 0, "inconclusive", "trade-off"),
         ({"exposed_node": "perhaps up", "imbalance_cpu": "down"}, 0, "inconclusive", ""),
+        ({"exposed_node": "down", "imbalance_cpu": "up", "imbalance_memory": "down"}, 0, "inconclusive", "trade-off"),
         ({"exposed_node": "up", "unplaced": "down"}, 0, "better", ""),
         ({"exposed_zone": "up", "outages": "up", "imbalance_cpu": "down"}, 0, "better", ""),
         # What follows from more work is no loss.
@@ -277,6 +280,18 @@ def test_the_price_ends_no_comparison_early(first_gain, seeds, verdict):
 def test_lost_availability_is_only_shown_under_another_objective(metric):
     comparison = compare({"packing": "up", metric: "up"}, candidate=PACK)
     assert (comparison.verdict, metric in choose_table_metrics([comparison])) == ("better", True)
+
+
+@pytest.mark.parametrize(("change", "verdict", "costs"), [("slightly up", "better", 1), ("once up", "inconclusive", 0)])
+def test_a_small_or_rare_rise_in_exposure_does_not_pass_silently(change, verdict, costs):
+    comparison = compare({"imbalance_cpu": "down", "exposed_node": change})
+    assert (comparison.verdict, len(comparison.availability_costs)) == (verdict, costs)
+
+
+def test_the_table_has_a_guardrail_that_is_outweighed():
+    assert "overloaded_time" in choose_table_metrics(
+        [compare({"unserved_excess_cpu": "down", "overloaded_time": "up"})]
+    )
 
 
 def test_availability_pays_for_no_moves_under_another_objective():

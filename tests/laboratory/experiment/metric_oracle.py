@@ -338,6 +338,10 @@ class Oracle:
             found["imbalance_density"] = min(densities, default=found["imbalance_tasks"])
         return found
 
+    def _has_failed(self, node, at):
+        events = [one for one in self.trace.events if self.trace.machines[one.machine].name == node and one.at <= at]
+        return bool(events) and events[-1].event == "stop"
+
     def _list_replicated(self, at):
         wanted = {service: replicas for since, service, replicas in self.history.scales if since <= at}
         return [service for service, replicas in wanted.items() if replicas > 1]
@@ -363,9 +367,13 @@ class Oracle:
             failures = [{machine.name for machine in zone} for zone in zones.values()]
             found["exposed_zone"] = fmean(find_share(failures, at) for at in times)
         found["outages"] = 0
-        for service, at in {(one.kind, end) for one, end in spans if one.started <= end and not one.is_surplus}:
-            if self.run.warmup <= at <= self.end and service in self._list_replicated(at):
-                found["outages"] += not any(one.kind == service and one.started <= at < end for one, end in spans)
+        for at in sorted({end for _, end in spans} - {NEVER}):
+            for service in {one.kind for one, end in spans if one.started <= end == at and not one.is_surplus}:
+                others = [one for one, end in spans if one.kind == service and one.started <= at < end]
+                dead = [one for one in others if self._has_failed(one.node, at)]
+                spans = [span for span in spans if span[0] not in dead]
+                if self.run.warmup <= at <= self.end and service in self._list_replicated(at):
+                    found["outages"] += others == dead
         return found
 
     def _measure_latency(self):

@@ -59,6 +59,21 @@ def test_a_stacked_service_is_exposed_unless_it_asks_for_that(run, site, right):
     assert [metrics[name] for name in AVAILABILITY] == pytest.approx(right, abs=0.02)
 
 
+@pytest.mark.parametrize(("down", "up", "outages"), [("kill", "revive", 0), ("stop", "start", 1)])
+def test_a_reboot_is_one_outage_and_the_restart_of_an_agent_none(run, down, up, outages):
+    site = a_site([{"at": "300s", down: "a1"}, {"at": "305s", up: "a1"}], constraints=["node.hostname==a1"])
+    assert run("sim run --workload site.yml", site)["metrics"]["outages"] == outages
+
+
+@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("delay", ["0s", "5s"])
+def test_a_zone_failure_is_one_outage_although_its_nodes_are_noticed_in_turn(run, seed, delay):
+    steps = [("0s", "pause", "b"), ("20s", "activate", "b"), ("50s", "stop", "a")]
+    events = [{"at": at, action: zone + number} for at, action, zone in steps for number in "12"]
+    site = a_site(events, restart={"delay": delay})
+    assert run(f"sim run --workload site.yml --seed {seed}", site)["metrics"]["outages"] == 1
+
+
 def with_pod_affinity(key, app="web"):
     term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
     preferred = [{"weight": 100, "podAffinityTerm": term}]

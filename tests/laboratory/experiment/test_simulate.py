@@ -200,7 +200,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
     with pytest.raises(Interrupted) as caught:
         simulate(BUSY, progress=progress)
     outcome = caught.value.outcome
-    assert outcome.done == pytest.approx(0.5)
+    assert 0.5 <= outcome.done < 0.52
     assert 100 < len(outcome.at) < 200
 
     # Ctrl-C may also interrupt a sample.

@@ -20,8 +20,6 @@ from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 from swarmlab.scheduling.scheduler.usable_nodes import find_usable_nodes
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: On Kubernetes, a failed node is DISCONNECTED.
-_FAILED = (api.NodeState.DOWN, api.NodeState.DISCONNECTED)
 _NODE_KEYS = frozenset({"node.id", "node.hostname", NODE_LABELS + to_label_name(HOSTNAME)})
 #: {metric: the topology keys whose domains fail as a whole}
 _KEYS = {EXPOSED_NODE: _NODE_KEYS, EXPOSED_ZONE: _NODE_KEYS | {f"{NODE_LABELS}zone"}}
@@ -36,6 +34,8 @@ class AvailabilityMeter(Meter):
         #: For each service, the replicas that have a working node, and those of them that run.
         self._placed = defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]](dict)
         self._running = defaultdict[api.ServiceId, set[api.TaskId]](set)
+        #: Replicas that have run. One that has died with its node may still be running in the store.
+        self._lost = set[api.TaskId]()
         self._outages = 0
         #: {metric: {node: its failure domain}}; empty after a change of a node.
         self._domains: dict[str, dict[api.NodeId, str]] = {}
@@ -59,6 +59,10 @@ class AvailabilityMeter(Meter):
                 self._domains, self._exposures = {}, {}
                 tasks += view.tasks_on(changed.id)
         interrupted = self._update_replicas(tasks, view)
+        for service in interrupted:  # Nodes that fail together are noticed one by one.
+            lost = {task for task in self._running[service] if not self._cluster.has_power(self._placed[service][task])}
+            self._running[service] -= lost
+            self._lost |= lost
         if self._cluster.elapsed >= self._warmup:
             self._outages += sum(not self._running[one] and _is_replicated(view.service(one)) for one in interrupted)
 
@@ -68,17 +72,26 @@ class AvailabilityMeter(Meter):
         for task in tasks:
             placed, running = self._placed[task.service_id], self._running[task.service_id]
             self._exposures.pop(task.service_id, None)
-            if _is_placed(task, view):
+            if self._is_placed(task, view):
                 placed[task.id] = task.node_id
             else:
                 placed.pop(task.id, None)
-            if task.id in placed and task.status.state is api.TaskState.RUNNING:
+            if task.id in placed and task.status.state is api.TaskState.RUNNING and task.id not in self._lost:
                 running.add(task.id)
             elif task.id in running:
                 running.remove(task.id)
+                self._lost.add(task.id)
                 if task.desired_state is not api.TaskState.REMOVE:
                     interrupted.add(task.service_id)
         return interrupted
+
+    def _is_placed(self, task: api.Task, view: Snapshot) -> bool:
+        node = view.node(task.node_id)
+        if node is None or has_stopped(task) or not is_live(task) or view.task(task.id) is None:
+            return False
+        if node.status.state is api.NodeState.DISCONNECTED:  # A failed node of Kubernetes, or a broken session.
+            return self._cluster.has_power(node.id)
+        return node.status.state is not api.NodeState.DOWN
 
     def sample(self, view: SchedulerView | None) -> dict[str, float]:
         if view is None or not self._has_services:
@@ -111,13 +124,6 @@ class AvailabilityMeter(Meter):
 def _is_replicated(service: api.Service | None) -> bool:
     mode = service.spec.replicated if service else None
     return mode is not None and mode.replicas > 1 and not is_node_bound(service)
-
-
-def _is_placed(task: api.Task, view: Snapshot) -> bool:
-    if has_stopped(task) or not is_live(task) or view.task(task.id) is None:
-        return False
-    node = view.node(task.node_id)
-    return node is not None and node.status.state not in _FAILED
 
 
 def _read_domains(view: Snapshot) -> dict[str, dict[api.NodeId, str]]:

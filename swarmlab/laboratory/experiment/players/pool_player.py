@@ -121,6 +121,10 @@ class PoolCluster:
         """Return the number of jobs that wait."""
         return len(self.waiting)
 
+    def has_power(self, node_id: api.NodeId) -> bool:
+        """Return whether a machine has not failed, whatever the managers have noticed."""
+        return node_id == self.node.id
+
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` after the decisions of this instant."""
         self.events.schedule_at(at, observe)
