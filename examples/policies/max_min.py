@@ -13,8 +13,8 @@ def swarmlab_schedule(turn):
     ready = turn.data.setdefault("ready", np.zeros(len(cpus)))
     queues = turn.data.setdefault("queues", [[] for _ in nodes])
     now = turn.now - turn.data.setdefault("start", turn.now)
-    new = [job for job in turn.waiting if not job.data]
-    for job in sorted(new, key=lambda job: -job.estimate):
+    for job in sorted((job for job in turn.waiting if not job.data), key=lambda job: -job.estimate):
+        assert all((job.tasks == 1, job.requested)), "wanted: jobs of one task with a requested time (| requests:1)"
         fits = (turn.nodes.cpu_total >= job.need.cpus * 1e9) & (turn.nodes.memory_total >= job.need.memory)
         ends = np.where(fits[cpus], np.maximum(ready, now) + job.estimate / speeds[cpus], np.inf)
         best = job.data["cpu"] = ends.argmin()

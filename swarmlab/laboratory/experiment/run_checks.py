@@ -60,16 +60,18 @@ def check_trace(run: Run, trace: Trace, host: Host) -> list[str]:
         wanted = "a log of jobs, or the transform `| jobs` (`| jobs:per=task` for independent tasks)"
         if (trace.lifetime == ENDLESS).all():
             wanted = "a log of jobs, or tasks with run times"
+        if trace.about.get("format") == "planetlab":
+            wanted += f"; if its numbers are run times and not CPU usage, write csv:{trace.about['file']}"
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: {wanted}")
     is_about_moves = run.rebalance or run.move_time or find_settings(run.parameters, host)
     if is_about_moves and not any(map(is_service, trace.kinds)):
         raise api.InvalidSpec(
             f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the transform `| services`"
         )
-    return [*notes, *_describe_idle_speeds(trace, host)]
+    return notes
 
 
-def _describe_idle_speeds(trace: Trace, host: Host) -> list[str]:
+def describe_idle_speeds(trace: Trace, host: Host) -> list[str]:
     """Return notes about the tasks and machines on which a model of speeds has no effect."""
     notes, options = [], host.hooks.options
     if host.hooks.speeds and (others := int(((trace.job == NO_JOB) & (trace.lifetime != ENDLESS)).sum())):

@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.players.player import PreparedTrace
 from swarmlab.laboratory.experiment.players.started_tasks import find_started
 from swarmlab.laboratory.experiment.players.trace_objects import job_labels, node_of, task_spec, to_placed_job
 from swarmlab.laboratory.experiment.players.trace_player import AFTER
-from swarmlab.laboratory.experiment.run_checks import check_times, check_trace
+from swarmlab.laboratory.experiment.run_checks import check_times, check_trace, describe_idle_speeds
 from swarmlab.laboratory.experiment.run_notes import describe_unused_input
 from swarmlab.laboratory.experiment.run_start import (
     SETTLING,
@@ -36,17 +36,15 @@ from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.sources import apply_transform
 from swarmlab.laboratory.traces.start_nodes import redeploy
-from swarmlab.laboratory.traces.task_jobs import TASK_LIST, TO_JOBS, is_task_list, mark_task_list
+from swarmlab.laboratory.traces.task_jobs import AS_JOBS, TASK_LIST, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
 from swarmlab.plugin import Host, JobNode
-
-_AS_JOBS = Note(NoteCode.INPUT, "Each task runs as a job of its own, and queues know its true run time")
 
 
 def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
     """Return the trace with all that follows from a resolved run. `notes` are about its files. Raises InvalidSpec."""
-    if run.queue or host.hooks.speeds:
-        trace, notes = _with_task_jobs(trace, notes, host)
+    if (run.queue or host.hooks.speeds) and is_task_list(trace):
+        trace, notes = apply_transform(trace, TO_JOBS), [*notes, Note(NoteCode.INPUT, AS_JOBS)]
     unmodelled: Sequence[str] = ()
     if trace.jobs and trace.machines and SLURM_SITE in trace.machines[0].labels:
         from swarmlab.laboratory.traces.slurm_site import bind_to_site, list_unmodelled  # Most runs can save this.
@@ -74,23 +72,11 @@ def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> 
         *notes,
         *to_notes(NoteCode.INPUT, report_notes(report.about())),
         *to_notes(NoteCode.RUN, check_trace(run, trace, host)),
+        *to_notes(NoteCode.PLUGIN, describe_idle_speeds(trace, host)),
     ]
     prepared = _admit_tasks(run, trace, host, notes)
     doubts = (*trace.about.get("doubts", ()), *report.about().get("doubts", ()), *prepared.doubts)
     return prepared._replace(doubts=doubts, unmodelled=unmodelled, names_nodes=given_start is not None)
-
-
-def _with_task_jobs(trace: Trace, notes: Sequence[Note], host: Host) -> tuple[Trace, Sequence[Note]]:
-    """Return a task list as jobs, with a note. Any other trace stays as it is."""
-    if is_task_list(trace):
-        return apply_transform(trace, TO_JOBS), [*notes, _AS_JOBS]
-    # A column such as `job` or `priority` has made jobs of a list already. Its lengths or speeds show what it is.
-    is_for_speeds = host.hooks.speeds and any(note.code == NoteCode.WITHOUT_SPEEDS for note in notes)
-    if not is_for_speeds or not 0 < len(trace.jobs) == len(trace):
-        return trace, notes
-    if any(job.requested for job in trace.jobs):
-        return mark_task_list(trace), notes
-    return mark_task_list(apply_transform(trace, "requests:1")), [*notes, _AS_JOBS]
 
 
 def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:

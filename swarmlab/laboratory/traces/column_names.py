@@ -78,7 +78,7 @@ TASK_LIST_NAMES: Mapping[str, Sequence[str]] = {
 }
 MACHINE_LIST_NAMES: Mapping[str, Sequence[str]] = {
     **MACHINE_NAMES,
-    "name": (*MACHINE_NAMES["name"], "vm", "vmid", "vmname", "nodeid", "serverid"),
+    "name": ("vm", "vmid", "vmname", *MACHINE_NAMES["name"], "nodeid", "serverid"),
     "cpus": _LIST_CPUS,
     "speed": (
         *("mips", "vmmips", "cpumips", "speedmips", "mipsperpe", "mipspercore", "cpuratemips", "capacitymips"),

@@ -68,6 +68,9 @@ def _find_decimal_sign(table: TextTable, *, may_guess: bool) -> str:
         return "comma" if not with_points or any(map(_POINTS.fullmatch, set(with_points) & set(cells))) else ""
     grouped = list(filter(_COMMAS.fullmatch, cells))
     if not grouped:
+        points = _find_cells(table, ("lifetime", "speed"), "[.]")
+        if points and all(map(_POINTS.fullmatch, points)):
+            table.remark(f"{points[0]} has a decimal point; for {points[0].replace('.', '')}, add ?decimal=comma")
         return ""
     if not all(map(_DECIMAL_COMMA.fullmatch, grouped)):
         return "point"
@@ -127,6 +130,4 @@ def _rewrite_serial_dates(table: TextTable) -> None:
     text += f"write {table.to_source(*mappings)}, or :s for seconds"
     if longest > _LONGEST_SECONDS:
         raise api.InvalidSpec(text)
-    has_fractions = not "".join(table.peek("arrival")).isdecimal()
-    report = table.left_out.doubt if has_fractions else table.left_out.note
-    report(text)
+    table.left_out.note(text)

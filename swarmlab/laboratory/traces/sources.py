@@ -179,7 +179,7 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
             raise api.InvalidSpec(f"{text!r}, wanted: a shape alone, or `| machines:{text}` at the end of the workload")
         return ClusterSource(parse_machines(text), (), [])
     # A table of machines with a column of times looks like usage.
-    is_table = first != SWARM and path_of(first.partition("?")[0]) and _locate(first)[0] == "usage"
+    is_table = first != SWARM and path_of(first.partition("?")[0]) and _locate(first)[0] in ("usage", "planetlab")
     is_alone = all(joint == "|" and not piece.startswith("machines") for joint, piece in rest)
     source = f"csv:{text.strip()}" if is_table and is_alone else text
     has_failures = any(piece.startswith("failures") for _, piece in rest)

@@ -401,6 +401,8 @@ def read_table(
     for some, numbers in itertools.chain([(rows[start:], lines[start:])], chunks):
         if any(len(row) != len(columns) for row in some):
             for row, line in zip(some, numbers, strict=True):
+                if layout and len(row) == layout.width and not "".join(row[len(columns) :]).strip():
+                    row[:] = (row + [""] * len(columns))[: len(columns)]
                 if len(row) != len(columns):
                     left_out.add(path, line, f"{len(row)} cells, wanted: {len(columns)}")
             fine = [place for place, row in enumerate(some) if len(row) == len(columns)]

@@ -5,43 +5,57 @@ from collections.abc import Sequence
 
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, is_endless
-from swarmlab.laboratory.traces.column_names import LENGTHS, TASK_NAMES, ColumnNames, squeeze
+from swarmlab.laboratory.traces.column_names import LENGTHS, MACHINE_NAMES, TASK_NAMES, ColumnNames, squeeze
+from swarmlab.laboratory.traces.job_columns import has_jobs
 from swarmlab.laboratory.traces.notes import NoteCode
+from swarmlab.laboratory.traces.table_layout import NUMERIC
 from swarmlab.laboratory.traces.tables import TextTable
 from swarmlab.laboratory.traces.task_table import SIZES
 from swarmlab.laboratory.traces.trace import LONGEST
 
 #: Rows below a table that are no tasks or machines.
 TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
+#: Unlike `sum` or `mean`, this is not the name of a task in any row.
+_TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
 #: Headers, without signs between their words, of columns that number the rows.
 ROW_ID = re.compile(r"(task|job|cloudlet|process|p|node|vm|machine|host)?(id|no|nr|number|index)|task|unnamed0")
 #: Parts of headers that may be those of run times, the likeliest first, and of arrivals.
 _RUN_TIMES = ("durat|burst|exec|runt|proc.*time|length|instr|cycle", "work|comput|mips|flop", "size|time")
-_ARRIVAL = re.compile(r"^(?!inter).*(arriv|submi|releas|creat|generat|timestamp)|^(at|t|time|date|datetime)$")
-_CPUS, _SPEEDS = "cpu|core|proc", "mips|speed|rate|hz|flop"
+_ARRIVAL = re.compile(r"arriv|submi|releas|creat|generat|timestamp|^(at|t|time|date|datetime)$")
+_CPUS, _SPEEDS = "cpu|core|proc", "mips|speed|rate|hz|flop|capacity"
+_MACHINE_COLUMNS = {"gpu": "gpu", "memory": "mem|ram", "count": "^(n|num)_?(node|machine|vm|host|server)"}
+_CPU_DEMAND = re.compile("(cpu|core)s?(required|needed)")
 #: A first number that is at least this, and counts the others, is no coincidence.
 _LEAST_COUNT = 10
 
 
-def complete_tasks(table: TextTable) -> None:
-    """Add the arrivals and sizes that a table lacks, with a remark about each.
+def complete_tasks(table: TextTable) -> bool:
+    """Add the arrivals and sizes that a table lacks, with a remark about each. Return whether it is a list.
 
     Raises:
         InvalidSpec: A column or a unit is ambiguous. The message has the settings for all of them.
     """
     if not len(table):
-        return
+        return False
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     lacks_cpus = not any(size in table for size in ("cpus", "gpu", "generic"))
     is_list = _is_list(table, has_sizes=has_sizes)
     questions = _ask_memory_unit(table)
+    if questions and not is_list and max(_read_numbers(table, "memory")) < 1:
+        table.remark(f"the memory has no unit and is below one byte, so it is 0; name one, as in ?{min(questions)}")
+        questions = {}
     if is_list:
         _leave_out_totals(table)
         questions = _ask_run_time(table, has_sizes=has_sizes) | questions
         questions |= _ask_arrival(table, list(questions))
-        if questions and has_sizes and lacks_cpus:
+        demands = [column for column in _find_spare_columns(table) if _CPU_DEMAND.match(squeeze(column))]
+        if lacks_cpus and demands:
+            questions[f"cpus={table.name_column(demands[0])}"] = f"{demands[0]} may be the CPUs (cpus==1: it is not)"
+        elif questions and has_sizes and lacks_cpus:
             questions["cpus==1"] = "no column has CPUs"
         table.drop_unreadable("priority", lambda cell, _: int(re.sub(r"\.0*$", "", cell)), "whole numbers")
+        if "job" in table and table.settings.join is None:
+            table.settings = table.settings._replace(join=False)
     _refuse(table, questions)
     _describe_run_times(table, is_list=is_list)
     if "arrival" not in table:
@@ -49,24 +63,31 @@ def complete_tasks(table: TextTable) -> None:
     if lacks_cpus and is_list:
         _fill(table, "cpus", "1", "each task takes one CPU")
     elif lacks_cpus and "lifetime" in table:
-        table.remark("no column cpus, so tasks reserve none; ?cpus==1 gives each one CPU")
+        unless = "" if has_sizes or has_jobs(table) else " without a queue or --plugin speed"
+        table.remark(f"no column cpus, so tasks reserve none{unless}; ?cpus==1 gives each one CPU")
+    return is_list
 
 
-def complete_machines(table: TextTable) -> None:
-    """Add the sizes that a table of machines lacks, with a remark about each. Raises as `complete_tasks`."""
+def complete_machines(table: TextTable) -> bool:
+    """Add the sizes that a table of machines lacks. Remarks, returns and raises as `complete_tasks`."""
+    columns = ColumnNames(MACHINE_NAMES, table.settings.columns)(list(table.headers.values()))
+    is_list = not {"name", "cpus", "memory"}.issubset(columns)
     questions = _ask_memory_unit(table)
     if "cpus" not in table and "speed" not in table:
         guess = _guess_column(table, (_SPEEDS, _CPUS))
         column = "cpus" if re.search(_CPUS, guess) and not re.search(_SPEEDS, guess) else "speed"
         questions[f"{column}={guess}"] = "no column cpus or speed"
+        questions |= _ask_machine_columns(table)
     _refuse(table, questions)
-    if "name" not in table:
+    if is_list:
         _leave_out_totals(table)
+    if "name" not in table:
         table.remark("no column name, so the machines are numbered")
     if "cpus" not in table:
         _fill(table, "cpus", "1", "each machine has one CPU")
     if "memory" not in table:
         _fill(table, "memory", "1TiB", "each machine has 1TiB")
+    return is_list
 
 
 def leave_out_count(table: TextTable, column: str) -> None:
@@ -95,8 +116,15 @@ def _fill(table: TextTable, column: str, cell: str, effect: str) -> None:
 
 
 def _leave_out_totals(table: TextTable) -> None:
-    first = table.peek(next(iter(table.headers)))
-    table.leave_out([cell.lower().rstrip(":") in TOTALS for cell in first], "totals")
+    columns = [table.peek(column) for column in list(table.headers)[:2]]
+    rows = list(zip(*columns, strict=True))
+    totals = [any(map(_TOTAL.fullmatch, row)) for row in rows]
+    for place in reversed(range(len(rows))):
+        label = next(filter(None, rows[place]), "")
+        totals[place] |= label.lower().rstrip(":") in TOTALS
+        if not totals[place]:
+            break
+    table.leave_out(totals, "totals")
 
 
 def _refuse(table: TextTable, questions: dict[str, str]) -> None:
@@ -105,6 +133,10 @@ def _refuse(table: TextTable, questions: dict[str, str]) -> None:
         seen = ", ".join(table.titles.values())[:200]
         if any(setting.endswith("=COLUMN") for setting in questions):
             seen += ". COLUMN is a header, or a position from 1; map other columns, such as arrival or cpus, likewise"
+        if all(map(NUMERIC.fullmatch, table.headers.values())) and not table.settings.is_cluster:
+            seen += f". If each cell is a task, write csv:{table.path}?lifetime=* in quotes"
+        if re.fullmatch("[0-9]+,[0-9]+", ",".join(table.headers.values())):
+            seen += ". If each line is one number with a decimal comma, add only ?decimal=comma"
         raise api.InvalidSpec(
             f"{table.path}: {'; '.join(questions.values())}; seen: {seen}. "
             f"Check this mapping and use it: {table.to_source(*questions)}"
@@ -151,6 +183,8 @@ def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
         has_ends = "end" in table and "arrival" in table
         if has_ends or (has_sizes and not spare and "end" not in table):
             return {}
+        if rates := [column for column in spare if re.search("per(bit|byte)", squeeze(column))]:
+            return {"lifetime=COLUMN": f"no column has run times: add one with the product of {rates[0]} and the size"}
         return {f"lifetime={_guess_column(table, _RUN_TIMES)}": "no column has run times (lifetime==inf: endless)"}
     if "lifetime" not in table.headers:
         return {}
@@ -158,6 +192,9 @@ def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
     lengths = [column for column in spare if squeeze(column) in LENGTHS]
     if lengths and "lifetime" not in table.settings.columns:
         return {f"lifetime={table.name_column(lengths[0])}": f"both {lengths[0]} and {name} may be the run time"}
+    if squeeze(name) in LENGTHS and "end" in table.headers and "lifetime" not in table.settings.columns:
+        end = table.name_column("end")
+        return {f"ignore={end}": f"both {name} and {end} may give the run time (ignore={name}: {end} does)"}
     if not table.units["lifetime"][0] and max(_read_numbers(table, "lifetime"), default=0) * api.SECOND > LONGEST:
         return {f"lifetime={name}:us": "the run times are too long for seconds (us divides them by a million)"}
     return {}
@@ -166,6 +203,8 @@ def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
 def _ask_arrival(table: TextTable, taken: Sequence[str]) -> dict[str, str]:
     if "arrival" not in table:
         for name in map(table.name_column, _find_spare_columns(table)):
+            if "interarriv" in squeeze(name):
+                return {"arrival==0": f"{name} is not read: add a column arrival with its running sum, or start at 0"}
             if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken:
                 return {f"arrival={name}": f"{name} may be the arrival (arrival==0: it is not)"}
     return {}
@@ -177,7 +216,23 @@ def _ask_memory_unit(table: TextTable) -> dict[str, str]:
     largest = max(_read_numbers(table, "memory"), default=0)
     if not 0 < largest < LEAST_BYTES:
         return {}
-    return {f"memory={table.name_column('memory')}:{'MB' if largest > 256 else 'GB'}": "the memory has no unit"}
+    name = table.name_column("memory")
+    return {f"memory={name}:{_guess_memory_unit(table, 'memory')}": f"the memory has no unit (ignore={name}: skip it)"}
+
+
+def _guess_memory_unit(table: TextTable, column: str) -> str:
+    is_cloudsim = "mips" in table.headers.get("speed", "")
+    return "MB" if max(_read_numbers(table, column), default=0) > 256 or is_cloudsim else "GB"
+
+
+def _ask_machine_columns(table: TextTable) -> dict[str, str]:
+    questions = {}
+    for column, pattern in _MACHINE_COLUMNS.items():
+        found = [spare for spare in _find_spare_columns(table) if re.search(pattern, spare)]
+        if found and column not in table:
+            unit = f":{_guess_memory_unit(table, found[0])}" if column == "memory" else ""
+            questions[f"{column}={table.name_column(found[0])}{unit}"] = f"{found[0]} may be the {column}"
+    return questions
 
 
 def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
@@ -185,13 +240,16 @@ def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
     if "lifetime" not in table:
         if "end" not in table and (is_list or _find_spare_columns(table)):
             guess = _guess_column(table, _RUN_TIMES)
-            report = table.left_out.doubt if re.search(_RUN_TIMES[0], guess) else table.left_out.note
+            is_likely = re.search(_RUN_TIMES[0], guess) and "service" not in table
+            report = table.left_out.doubt if is_likely else table.left_out.note
             report(f"{table.path}: no column has run times, so no task ends; add ?lifetime={guess} or ?lifetime==inf")
         return
     header = table.headers.get("lifetime", "lifetime")
     if squeeze(header) in LENGTHS and not table.units["lifetime"][0]:
         text = f"{header} is read as seconds; --plugin speed divides it by the speed of the machine"
         table.remark(text, NoteCode.WITHOUT_SPEEDS)
+    elif squeeze(header) in ("burst", "cpuburst", "pi", "pj"):
+        table.remark(f"{header} is read as the run time; if it means something else, add ?ignore={header}")
     if is_list and "end" not in table:
         missing = sum(cell.lower() in EMPTY or cell in ("-1", "-1.0") for cell in table.peek("lifetime"))
         if missing:

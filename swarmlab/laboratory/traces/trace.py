@@ -217,11 +217,11 @@ def factorize(keys: Iterable[K]) -> tuple[NDArray[np.int32], list[K]]:
     return np.fromiter(map(places.__getitem__, keys), dtype=np.int32), list(places)
 
 
-Named = TypeVar("Named", TaskKind, TraceJob)
+Named = TypeVar("Named", TaskKind, TraceJob, TraceMachine)
 
 
 def deduplicate_names(items: Iterable[Named]) -> list[Named]:
-    """Return the kinds or jobs with unique names: the second one called `name` becomes `name-2`."""
+    """Return the items with unique names: the second one called `name` becomes `name-2`."""
     items = list(items)
     if len({item.name for item in items}) == len(items):
         return items

@@ -53,6 +53,11 @@ IGNORED = (
         "nodes(used|requested|allocated)?|(used|requested|allocated)nodes|nodect|n(um)?hosts",
         "node_count=COLUMN would read the number of a job's nodes",
     ),
+    IgnoredSetting(
+        "(inst|instances|tasks)num|(instance|task)count|n(um)?inst",
+        "each row is one task; count=COLUMN would read the number of its tasks",
+        code=NoteCode.UNMODELED_INPUT,
+    ),
     IgnoredSetting("(req|alloc)mem|mem(req|alloc)", "memory=COLUMN:UNIT would read the memory"),
 )
 #: Requests in PBS, and fields of jobs in Batsim.

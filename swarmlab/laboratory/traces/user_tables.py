@@ -16,7 +16,7 @@ from swarmlab.laboratory.traces.column_names import (
     squeeze,
 )
 from swarmlab.laboratory.traces.local_notation import rewrite_cells
-from swarmlab.laboratory.traces.table_layout import TableLayout, find_layout
+from swarmlab.laboratory.traces.table_layout import NUMERIC, TableLayout, find_layout, split_line
 from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.task_lists import ROW_ID, leave_out_count
 from swarmlab.laboratory.traces.text_files import read_text
@@ -74,13 +74,17 @@ def choose_table(path: Path, settings: TableSettings) -> str:
 
 def read_user_table(path: Path, name: str, settings: TableSettings, left_out: SkippedRows) -> TextTable:
     """Read a table as the file `name`. Raises as `read_table`, and InvalidSpec for ambiguous cells or settings."""
+    if settings.columns.get("lifetime", ChosenColumn("")).header == "*":
+        return _read_grid(path, settings, left_out)
     start = read_text(path, START)
     names = ColumnNames(_NAMES[name], settings.columns, settings.ignored)
     has_needed = name == EVENT_FILE or has_columns(start, NEEDED[name], names)
     has_needed |= settings.columns.keys() >= set(NEEDED[name])
     layout = None if has_needed else _find_layout(start, settings)
-    # Further names must not take the place of an `end`, or add a size to a complete table.
-    if not (has_needed and _is_complete(start, names)):
+    # Further names must not change the meaning of a complete table.
+    if has_needed and name == MACHINE_FILE:
+        names = ColumnNames({**MACHINE_LIST_NAMES, **MACHINE_NAMES}, settings.columns, settings.ignored)
+    elif not _is_complete(start, names):
         names = ColumnNames(_LIST_NAMES[name], settings.columns, settings.ignored)
     only = ""
     if layout and len(layout.first_row) == 1 and not _is_header(layout.first_row, settings) and not settings.columns:
@@ -99,6 +103,10 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
     table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
     # Numbers are for tables without a header, so there are no names to report.
     table.is_public = names.by_number
+    if layout:
+        _refuse_second_table(table)
+        if layout.title_lines:
+            table.remark(f"the table begins in line {layout.title_lines + 1}; the lines above it are not read")
     if only:
         table.remark(f"each number is read as {'a run time in seconds' if name == TASK_FILE else 'a speed'}")
         leave_out_count(table, only)
@@ -107,10 +115,37 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
     return table
 
 
+def _read_grid(path: Path, settings: TableSettings, left_out: SkippedRows) -> TextTable:
+    """Read a file in which each cell is a run time."""
+    layout = _find_layout(read_text(path, START), settings)
+    if layout is None or settings.share < 1:
+        raise api.InvalidSpec(f"{path}: lifetime=* needs rows of numbers, and no setting thin")
+    above = layout.title_lines + layout.has_header
+    cells, lines = [], []
+    for line, text in enumerate(read_text(path).splitlines()[above:], above + 1):
+        for cell in filter(None, split_line(text, layout.delimiter)):
+            cells.append(cell)
+            lines.append(line)
+    table = TextTable(path, {"lifetime": cells}, lines, left_out, settings)
+    table.units["lifetime"] = settings.columns["lifetime"].unit, ""
+    rewrite_cells(table, may_guess=False)
+    return table
+
+
 def _is_complete(start: str, names: ColumnNames) -> bool:
-    """Return whether a table has arrivals, run times and sizes."""
+    """Return whether a table has arrivals, sizes, and either run times or services."""
     sizes = ("cpus", "memory", "gpu", "generic")
-    return any(has_columns(start, ("arrival", end, size), names) for end in ("lifetime", "end") for size in sizes)
+    others = ("lifetime", "end", "service")
+    return any(has_columns(start, ("arrival", other, size), names) for other in others for size in sizes)
+
+
+def _refuse_second_table(table: TextTable) -> None:
+    """Raise InvalidSpec if a row is another header, since the rows below it mean something else."""
+    for line, *row in zip(table.lines, *map(table.peek, table.headers), strict=True):
+        if any(map(NUMERIC.match, row)) or row == list(table.titles.values()):
+            continue
+        if _is_header(row, NO_SETTINGS):
+            raise api.InvalidSpec(f"{table.path}:{line}: a second header, wanted: one table in each file")
 
 
 def _refuse_ids_as_amounts(table: TextTable) -> None:
@@ -129,7 +164,8 @@ def _refuse_ids_as_amounts(table: TextTable) -> None:
 
 
 def _find_layout(start: str, settings: TableSettings = NO_SETTINGS) -> TableLayout | None:
-    return find_layout(start, lambda row: _is_header(row, settings))
+    has_decimal_comma = settings.options.get("decimal") == "comma"
+    return find_layout(start, lambda row: _is_header(row, settings), has_decimal_comma=has_decimal_comma)
 
 
 def _is_header(row: Sequence[str], settings: TableSettings) -> bool:

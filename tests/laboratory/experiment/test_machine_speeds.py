@@ -105,12 +105,26 @@ def test_tables_with_lengths_and_mips(table, rows, requested):
     assert result.at[-1] <= 40
 
 
-@pytest.mark.parametrize(
-    ("column", "count", "plugins"), [("lifetime", 1, ["speed"]), ("length", 2, ["speed"]), ("length", 1, [])]
-)
+@pytest.mark.parametrize(("column", "count", "plugins"), [("lifetime", 1, ["speed"]), ("length", 2, ["speed"])])
 def test_a_log_of_jobs_keeps_its_run_times_unknown(table, column, count, plugins):
     jobs = table(f"job,arrival,cpus,count,{column}", f"a,0,1,{count},100")
     assert not run_workload(jobs, FAST, plugins=plugins, queue="sjf").jobs[0].requested_seconds
+
+
+@pytest.mark.parametrize("plugins", [[], ["speed"]])
+@pytest.mark.parametrize("column", ["id", "job_id", "arrival_time"])
+def test_neither_the_first_column_nor_speed_1_changes_a_makespan(table, column, plugins):
+    tasks = table(f"{column},duration", *(f"0,{time}" for time in (400, 10, 200, 30, 500)))
+    machines = table("vm,speed", "a,1", "b,1", name="vms.csv")
+    result = run_workload(tasks, machines, plugins=plugins, queue=ROOT / "examples/policies/max_min.py")
+    assert result.metrics["makespan_seconds"] == 600
+
+
+@pytest.mark.parametrize("policy", ["min_min", "max_min"])
+@pytest.mark.parametrize("row", ["a,0,1,5,2,5", "a,0,1,5,1,"])
+def test_the_examples_refuse_gangs_and_unknown_run_times(table, policy, row):
+    with pytest.raises(Exception, match="jobs of one task with a requested time"):
+        run_workload(table(f"job,{HEAD},count,requested", row), FAST, queue=ROOT / f"examples/policies/{policy}.py")
 
 
 def test_gangs_stay_beside_tasks(table):
@@ -136,13 +150,15 @@ def test_gangs_stay_beside_tasks(table):
 )
 def test_the_plugin_reports_that_it_has_no_effect(table, transform, cluster, is_idle):
     result = run_workload(table(f"{HEAD},count", "0,1,100,2") + transform, cluster, plugins=["speed"])
-    assert any("speed has no effect" in note for note in result.notes) == is_idle
+    codes = [note.code for note in result.coded_notes if "speed has no effect" in note.text]
+    assert codes == ["plugin"] * is_idle
 
 
 @pytest.mark.parametrize(
     ("rows", "transform", "wanted"),
     [
         (("arrival,cpus", "0,1"), "", "tasks with run times"),
+        (("7",) * 20, "", "write csv:"),
         ((HEAD, "0,1,5"), " | services", "the transform"),
         ((f"{HEAD},max_replicas", "0,1,5,1"), "", "the transform"),
     ],

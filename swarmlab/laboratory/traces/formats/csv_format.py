@@ -24,6 +24,7 @@ from swarmlab.laboratory.traces.job_columns import JOB_COLUMNS, leave_out_export
 from swarmlab.laboratory.traces.machines import MAX_MACHINES, name_machines
 from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.task_jobs import with_known_run_times
 from swarmlab.laboratory.traces.task_lists import TOTALS, complete_machines, complete_tasks
 from swarmlab.laboratory.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
 from swarmlab.laboratory.traces.text_files import find_file
@@ -35,6 +36,7 @@ from swarmlab.laboratory.traces.trace import (
     Trace,
     TraceJob,
     TraceMachine,
+    deduplicate_names,
     machine_trace,
     with_doubt,
 )
@@ -90,8 +92,10 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     if "tasks.csv" in tables:
         leave_out_exported_steps(tables["tasks.csv"])
         _use_allocated(tables["tasks.csv"])
-        complete_tasks(tables["tasks.csv"])
+        is_list = complete_tasks(tables["tasks.csv"])
         trace = read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
+        if is_list:
+            trace = with_known_run_times(trace)
     else:
         trace = machine_trace(path.stem, "csv", path, machines, left_out, events)
     for table in tables.values():
@@ -247,9 +251,9 @@ def _event_rows(trace: Trace) -> Iterable[Sequence[object]]:
 
 
 def _machines(table: TextTable) -> list[TraceMachine]:
-    complete_machines(table)
+    is_list = complete_machines(table)
     labels = [dict(pairs) for pairs in table.read("labels", read_labels, "LABEL=VALUE separated by |", ())]
-    for own, speed in zip(labels, _read_speeds(table), strict=True):
+    for own, speed in zip(labels, _read_speeds(table, is_list=is_list), strict=True):
         if speed:
             own.setdefault("speed", speed)
     has_names = "name" in table
@@ -260,23 +264,32 @@ def _machines(table: TextTable) -> list[TraceMachine]:
         if not size.nano_cpus or not size.memory_bytes:
             seen = f"{api.format_cpus(size.nano_cpus)} CPUs and {api.format_bytes(size.memory_bytes)} of memory"
             table.skip_row(row, f"the machine has {seen}, wanted: more than 0")
-    if has_names:
-        table.report()
-        rows = compress(zip(names, sizes, labels, strict=True), table.good.tolist())
-        return [TraceMachine(name=name, resources=size, labels=own) for name, size, own in rows]
-    counts = table.numbers("count", 1, MAX_MACHINES, empty=1, whole=True).astype(int) * table.good
+    counts = table.numbers("count", 1, MAX_MACHINES, empty=1, whole=True).astype(int) if is_list else 1
+    copies = counts * table.good
     table.report()
-    if counts.sum() > MAX_MACHINES:
-        raise api.InvalidSpec(f"{table.path}: {counts.sum():,} machines, wanted: at most {MAX_MACHINES:,}")
-    return list(name_machines([(sizes[row], labels[row]) for row, count in enumerate(counts) for _ in range(count)]))
+    if copies.sum() > MAX_MACHINES:
+        raise api.InvalidSpec(f"{table.path}: {copies.sum():,} machines, wanted: at most {MAX_MACHINES:,}")
+    rows = [(row, number) for row, count in enumerate(copies) for number in range(1, count + 1)]
+    if not has_names:
+        return list(name_machines([(sizes[row], labels[row]) for row, _ in rows]))
+    machines = []
+    for row, number in rows:
+        name = names[row] if copies[row] == 1 else f"{names[row]}-{number}"
+        machines.append(TraceMachine(name=name, resources=sizes[row], labels=labels[row]))
+    return deduplicate_names(machines)
 
 
-def _read_speeds(table: TextTable) -> list[str]:
-    """Return the label `speed` of each machine, or nothing. A column with cells such as `10GbE` is not used."""
-    table.drop_unreadable("speed", _parse_speed, "a number above 0")
+def _read_speeds(table: TextTable, *, is_list: bool) -> list[str]:
+    """Return the label `speed` of each machine, or nothing. Outside lists, a column with `10GbE` is not used."""
+    if not is_list:
+        table.drop_unreadable("speed", _parse_speed, "a number above 0")
+    speeds = table.read_amounts("speed", _parse_speed, "a number above 0")
     if "speed" in table:
         table.remark("the speeds of the machines are not used without --plugin speed", NoteCode.WITHOUT_SPEEDS)
-    return table.read_amounts("speed", _parse_speed, "a number above 0")
+        if missing := sum(not speed for speed in compress(speeds, table.good)):
+            report = table.left_out.doubt if is_list else table.left_out.note
+            report(f"{table.path}: machines without a speed, which have speed 1: {missing:,}")
+    return speeds
 
 
 def _parse_speed(cell: str, _unit: str) -> str:

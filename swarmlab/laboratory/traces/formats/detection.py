@@ -160,10 +160,9 @@ def _is_list(path: Path, start: str, formats: list[str]) -> bool:
     from swarmlab.laboratory.traces.user_tables import has_run_times, is_list
 
     if formats == ["planetlab"]:
-        # Its files are named after hosts, and have a percentage for every five minutes of a day.
+        # Its files have percentages, apart from a few invalid lines.
         numbers = [int(word) for word in start.split() if word.isdecimal()]
-        is_other_data = len(numbers) % 288 > 0 and plain_name(path).endswith((*_DATA, ".dat"))
-        return is_other_data or sum(numbers) > 100 * len(numbers)
+        return 10 * sum(number > 100 for number in numbers) > len(numbers)
     if formats == [USAGE]:
         return has_run_times(start) and not has_usage_columns(start, "at")
     return not formats and not plain_name(path).endswith((".yml", ".yaml")) and is_list(start)

@@ -59,6 +59,8 @@ def read_planetlab(path: Path) -> Trace:
         start = end
     if not rows:
         raise api.InvalidSpec(f"{path}: no usage found, wanted: files with a number from 0 to 100 in each line")
+    if path.is_file():
+        left_out.note(f"{path}: the numbers are read as CPU usage in percent; for run times, write csv:{path}")
     at, curve, cpu = np.concatenate(rows, axis=1)
     kind_of, arrivals, ends = np.array(tasks, np.int64).T
     return build_trace(

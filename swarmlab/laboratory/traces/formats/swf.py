@@ -151,7 +151,10 @@ def _is_swf(start: str) -> bool:
     line = next(filter(_to_cells, start.splitlines()), "")
     cells = _to_cells(line)[: len(COLUMNS)]
     is_csv = line.count(",") >= len(COLUMNS) - 1 and _HEADER.search(start) is None
-    return len(cells) == len(COLUMNS) and all(map(_NUMBER.fullmatch, cells)) and not is_csv
+    if len(cells) != len(COLUMNS) or not all(map(_NUMBER.fullmatch, cells)) or is_csv:
+        return False
+    # Other grids of numbers have neither a status nor unknown values.
+    return float(cells[COLUMNS.index("status")]) <= int(_CANCELLED) or "-1" in cells
 
 
 def _add_columns(table: TextTable) -> int:

@@ -64,6 +64,7 @@ def advice(opener: Callable[[str], object], source: str) -> str:
         ("length\n30\n1200", BAG),
         ("arrival,length,ram_mb\n0,30,64\n4,1200,64", STREAM),
         ("30\n1200", BAG),
+        ("name,duration\nsum,30\nsave,1200", BAG),
     ],
 )
 def test_a_task_list_is_the_same_however_it_is_saved(text: str, expected: object) -> None:
@@ -79,6 +80,9 @@ def test_a_task_list_is_the_same_however_it_is_saved(text: str, expected: object
         ("vm_id,mips\n0,500\n1,2500", [("0", 1, 1024, "500"), ("1", 1, 1024, "2500")]),
         ("name,cpus,memory,speed,runtime\n1,2,4GiB,1.5,runc", [("1", 2, 4, "1.5")]),
         ("name,cpus,memory,speed\n1,2,4GiB,10GbE", [("1", 2, 4, None)]),
+        ("vm_id,host,mips\n0,h,5\n1,h,9", [("0", 1, 1024, "5"), ("1", 1, 1024, "9")]),
+        ("vm,mips,count\n1,5,2\n2,9,1", [("1-1", 1, 1024, "5"), ("1-2", 1, 1024, "5"), ("2", 1, 1024, "9")]),
+        ("vm_id,mips\n1,5\n2,0", [("1", 1, 1024, "5")]),
         ("500\n2500", [("node-1", 1, 1024, "500"), ("node-2", 1, 1024, "2500")]),
     ],
 )
@@ -95,6 +99,9 @@ def test_a_machine_list_is_the_same_however_it_is_saved(text: str, expected: obj
     ("text", "expected"),
     [
         ("id,deadline,workload,ram,timestamp\n1,5000,30,512,0\n2,5000,1200,64,4", STREAM),
+        ("arrival,end,length\n0,10,30\n4,20,1200", STREAM),
+        ("interarrival,service_time\n3,30\n4,1200", BAG),
+        ("length,cpu_required\n30,2", [(0, 30, 2)]),
         ("cpus,work\n2,30", [(0, 30, 2)]),
         ("id,time\n1,30\n2,1200", BAG),
         ("task_id,mips\n1,30\n2,1200", BAG),
@@ -132,8 +139,18 @@ def test_an_ambiguous_table_is_read_after_one_step(text: str, expected: object) 
         ("id,length,duration\n1,7,30", "?lifetime=duration", BAG[:1]),
         ("My tasks\nid, length\n1, 30\n2, 1200", "", BAG),
         ("10" + "\n10" * 10, "?lifetime=1", [(0, 10, 1)] * 11),
+        ("id,name,duration\n1,a,30\n2,b,1200\n,Mean,615\n,Grand Total,1230", "", BAG),
+        ("id,length\n1,30,\n2,1200,", "", BAG),
+        ("id,length,remark\n1,30\n2,1200\n3,30,x\n4,1200", "", BAG * 2),
+        ("30s\n1200", "", BAG),
+        ("task,duration,type\na,30s,io\nburst,1200s,cpu", "", BAG),
+        ("Length\n1;30\n2;1200", "?lifetime=2", BAG),
+        ("Length of tasks\n1 30\n2 1200", "?lifetime=2", BAG),
+        ("1,5\n2,25", "?decimal=comma", [(0, 1.5, 1), (0, 2.25, 1)]),
+        ("arrival,end,length\n0,10,30", "?ignore=length", [(0, 10, 1)]),
+        ("id,end,length\n0,10,30", "?lifetime=length", BAG[:1]),
         ("cpus,memory\n2,1GiB", "", [(0, None, 2)]),
-        ("3\n12" + "\n7" * 12, "", [(0, 7, 1)] * 12),
+        ("3\n12" + "\n700" * 12, "", [(0, 700, 1)] * 12),
         ("2\n7\n7", "", [(0, 2, 1), (0, 7, 1), (0, 7, 1)]),
     ],
 )
@@ -154,7 +171,19 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("id,arrival,end\n1,0,46000", "notes", "^(?!.*spreadsheet).*one CPU"),
         ('[{"mips": 500}]', "notes", "numbered"),
         ("arrival,length\n46000,30", "notes", "arrival=arrival:d"),
-        ("arrival,length\n46000.5,30", "doubts", "arrival=arrival:d"),
+        ("arrival,length\n46000.5,30", "notes", "arrival=arrival:d"),
+        ("arrival,service,cpus,burst\n0,web,1,2", "notes", "no task ends"),
+        ("arrival,cpus,burst\n0,1,2", "notes", "burst is read as the run time"),
+        ("arrival,lifetime,memory\n0,30,1GiB", "notes", "reserve none;"),
+        ("job,arrival,lifetime\na,0,30", "notes", "reserve none;"),
+        ("arrival,duration,cpu,memory\n0,3,1,0.005", "notes", "below one byte"),
+        ("duration,instances_num\n3,7", "notes", "count=COLUMN"),
+        ("Tasks\nid,length\n1,30", "notes", "begins in line 2"),
+        ("id;length\n1;1.200", "notes", "for 1200, add .decimal=comma"),
+        ("id;length\n1;1.200\n2;1.5", "notes", "^(?!.*decimal)"),
+        ("7\n" * 20, "notes", "for run times, write csv:t.csv"),
+        ("vm,mips\na,500\nb,", "doubts", "have speed 1: 1"),
+        ("name,cpus,memory,speed\na,1,1GiB,", "notes", "have speed 1: 1"),
     ],
 )
 def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
@@ -170,6 +199,14 @@ def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
         ("duration,id\n30,1", "?cpus=1", "which is duration"),
         ("id,duration\n1,30", "?cpus=4", "COLUMN==4"),
         ("id,duration", "", "no row below the header"),
+        ("task,duration\na,5\ntask,duration\nb,x\nlength,mips\n4,5", "", ":5: a second header"),
+        ("1,5\n2,25", "", "decimal=comma"),
+        ("id,mips,ram\n0,500,256", "", "ram:MB"),
+        ("id,length\n1,40,000\n2,50,000", "", "3 cells, wanted: 2"),
+        ("size,cycles_per_bit\n3,4", "", "product of cycles_per_bit"),
+        ("length,memory\n3,0.5", "", "ignore=memory"),
+        ("arrival,lifetime,memory\n0,3,2", "", "ignore=memory"),
+        ("3 4", "?lifetime=*&thin=0.5", "no setting thin"),
         ("some words", "", "unknown format"),
     ],
 )
@@ -195,8 +232,36 @@ def test_machines_need_a_unit_of_memory_and_are_no_tasks() -> None:
 
 def test_percentages_of_planetlab_are_no_run_times() -> None:
     for text, name, form in (
-        ("7\n" * 288, "a.txt", "planetlab"),
+        ("7\n" * 100 + "101", "a.txt", "planetlab"),
         ("7\n" * 20, "a", "planetlab"),
         ("700\n" * 20, "a", "csv"),
     ):
         assert open_trace(save(text, name)).about["format"] == form
+    assert len(open_cluster(save("7\n" * 20)).machines) == 20
+
+
+def test_a_grid_of_lengths_is_no_log() -> None:
+    for variant in VARIANTS:
+        name = save(variant((",".join(["30,1200"] * 10) + "\n") * 3 + "30,1200"))
+        with pytest.raises(api.InvalidSpec, match=r"lifetime=\*"):
+            open_trace(name)
+        assert tasks(f"csv:{name}?lifetime=*") == BAG * 31
+    assert open_trace(save("9 " * 17 + "-1")).about["format"] == "swf"
+
+
+def test_the_mapping_of_machines_has_all_their_columns() -> None:
+    assert advice(open_cluster, save("cpu_capacity,gpus,gpu_watts\n9,1,5")) == "csv:t.csv?speed=cpu_capacity"
+    name = save("num_node_p_switch,num_gpu_p_node,num_cpu_p_node,mem_p_node\n32,4,40,256")
+    found, wanted = (open_cluster(text).machines for text in (advice(open_cluster, name), "32x40cpu/256GiB/gpu=4"))
+    assert found == wanted
+
+
+def test_an_inventory_has_a_machine_for_each_host() -> None:
+    [machine] = open_cluster(save("host,vm,cpus,memory,count\na,yes,2,4GiB,3")).machines
+    assert machine.name == "a"
+
+
+def test_rows_of_one_job_are_independent_unless_joined() -> None:
+    name = save("job_id,length\n1,5\n1,60")
+    assert [job.requested / 1e9 for job in open_trace(name).jobs] == [5, 60]
+    assert len(open_trace(f"{name}?join=yes").jobs) == 1
