@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory.ab.aims import require_known_aims
+from swarmlab.laboratory.ab.caveats import find_caveats
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.summary import verdict_sentence, with_aim_summary
@@ -80,6 +81,7 @@ def compare(changes, moves=0.0, candidate=SPREAD, baseline=SPREAD, **rules):
         ({"exposed_node": "down", "imbalance_cpu": "up"}, 0, "inconclusive", "trade-off"),
         ({"exposed_node": "perhaps up", "imbalance_cpu": "down"}, 0, "inconclusive", ""),
         ({"exposed_node": "down", "imbalance_cpu": "up", "imbalance_memory": "down"}, 0, "inconclusive", "trade-off"),
+        ({"exposed_node": "perhaps down", "imbalance_cpu": "down"}, 0, "better", ""),
         ({"exposed_node": "up", "unplaced": "down"}, 0, "better", ""),
         ({"exposed_zone": "up", "outages": "up", "imbalance_cpu": "down"}, 0, "better", ""),
         # What follows from more work is no loss.
@@ -285,7 +287,14 @@ def test_lost_availability_is_only_shown_under_another_objective(metric):
 @pytest.mark.parametrize(("change", "verdict", "costs"), [("slightly up", "better", 1), ("once up", "inconclusive", 0)])
 def test_a_small_or_rare_rise_in_exposure_does_not_pass_silently(change, verdict, costs):
     comparison = compare({"imbalance_cpu": "down", "exposed_node": change})
-    assert (comparison.verdict, len(comparison.availability_costs)) == (verdict, costs)
+    assert (comparison.verdict, len(find_caveats(comparison, []))) == (verdict, costs)
+
+
+def test_the_table_has_what_decides_or_was_named():
+    changes = {"imbalance_cpu": "down", "imbalance_tasks": "up"}
+    assert "imbalance_tasks" in choose_table_metrics([compare(changes).without_intervals()])
+    assert choose_table_metrics([compare(changes, gates=(parse_gate("moves <= +1"),))]) == []
+    assert choose_table_metrics([compare({}, measures=parse_measures(["moves"]))]) == ["moves"]
 
 
 def test_the_table_has_a_guardrail_that_is_outweighed():

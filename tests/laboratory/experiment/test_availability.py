@@ -2,13 +2,19 @@
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
 
+from swarmlab import api
 from swarmlab.cli.main import main
 from swarmlab.formats.kubernetes.rules import HOSTNAME, ZONE
+from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
+from swarmlab.laboratory.experiment.meters.availability_meter import AvailabilityMeter
 from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, metric_info
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 pytestmark = pytest.mark.slow
 AB = "ab --seeds 3 --jobs 1 --workload site.yml"
@@ -72,6 +78,18 @@ def test_a_zone_failure_is_one_outage_although_its_nodes_are_noticed_in_turn(run
     events = [{"at": at, action: zone + number} for at, action, zone in steps for number in "12"]
     site = a_site(events, restart={"delay": delay})
     assert run(f"sim run --workload site.yml --seed {seed}", site)["metrics"]["outages"] == 1
+
+
+@pytest.mark.parametrize(("labels", "outages"), [({}, 1), ({NODE_BOUND: "true"}, 0)])
+def test_a_replica_is_lost_once_also_if_it_is_deleted(labels, outages):
+    web = a_service("web", replicas=2, labels=labels)
+    task = a_task("t", web, node="n1", state=api.TaskState.RUNNING)
+    present, gone = (SchedulerHarness([a_node("n1"), web], tasks).view for tasks in ([task], []))
+    meter = AvailabilityMeter(SimpleNamespace(elapsed=0), 0)
+    for view in (present, gone, present, gone):
+        meter.on_commit(SimpleNamespace(view=view, changes=[SimpleNamespace(object=task)]))
+    meter.mark_end()
+    assert meter.finish(RunResult(run=None, metrics={"exposed_node": 0}, log_sha256="")).metrics["outages"] == outages
 
 
 def with_pod_affinity(key, app="web"):

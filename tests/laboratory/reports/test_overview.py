@@ -209,3 +209,16 @@ def test_exposure_from_nearly_none_changes_by_a_difference():
     comparison = compare_arms("a", pairs, seen=[12], planned=12, rules=ComparisonRules())
     [row] = to_overview(a_report(comparison)).rows
     assert row.cells[1].change.startswith("+80 ")
+
+
+def test_exposure_otherwise_changes_by_a_ratio():
+    pairs = [({"exposed_node": 0.4}, {"exposed_node": 0.8})] * 12
+    [row] = to_overview(a_report(compare_arms("a", pairs, seen=[12], planned=12, rules=ComparisonRules()))).rows
+    assert row.cells[1].change == "+100%"
+
+
+@pytest.mark.parametrize(("candidates", "notes"), [(1, 3), (2, 2)])
+def test_a_long_table_of_several_candidates_takes_the_room_of_a_note(candidates, notes):
+    gates = [f"moves <= +{limit}" for limit in range(7)]
+    report = a_report(*(judge(f"arm{number}", gates=gates) for number in range(candidates)))
+    assert len(to_overview(report.with_notes(to_notes(NoteCode.RUN, "abcd"))).notes) == notes
