@@ -55,7 +55,7 @@ def choose_table(path: Path, settings: TableSettings) -> str:
         return TASK_FILE
     found = detect_table(start)
     if _has_all(start, NEEDED[MACHINE_FILE], ColumnNames(MACHINE_NAMES, settings.columns)):
-        if settings.is_cluster and found != EVENT_FILE:
+        if settings.is_cluster:
             return MACHINE_FILE
         found = found or MACHINE_FILE
     if found == MACHINE_FILE and has_run_times(start):

@@ -265,3 +265,19 @@ def test_rows_of_one_job_are_independent_unless_joined() -> None:
     name = save("job_id,length\n1,5\n1,60")
     assert [job.requested / 1e9 for job in open_trace(name).jobs] == [5, 60]
     assert len(open_trace(f"{name}?join=yes").jobs) == 1
+
+
+def test_semicolons_in_cells_separate_nothing() -> None:
+    assert tasks(save("id,length,tags\n1,30,a;b\n2,1200,c;d")) == BAG
+
+
+def test_a_file_whose_name_begins_with_a_digit_is_no_shape() -> None:
+    assert len(open_cluster(save("id,rate\n1,5", "1vm.csv") + "?speed=rate").machines) == 1
+
+
+def test_samples_are_no_list() -> None:
+    assert open_trace(save("at,service,cpus,burst\n0,web,1,60\n60,web,2,60")).usage is not None
+
+
+def test_jobs_keep_their_sizes_if_any_task_has_one() -> None:
+    assert tasks(save("length,cpus\n30,0\n40,2") + " | jobs:per=task") == [(0, 30, 0), (0, 40, 2)]
