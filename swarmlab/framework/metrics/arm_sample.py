@@ -53,9 +53,12 @@ class ArmSample(api.Value, frozen=True, kw_only=True):
 
     def to_metrics(self, labels: ArmLabels, position: int) -> dict[str, dict[Labels, float]]:
         """Return the series. The dashboards order the arms by `position`."""
+        measures = dict(self.measures)
+        if measures.get("nodes_used") == 0:  # An empty cluster has no packing density.
+            measures.pop("packing", None)
         return {
             "swarmlab_arm_position": {labels: position},
-            "swarmlab_arm_measure": {(*labels, name): value for name, value in self.measures.items()},
+            "swarmlab_arm_measure": {(*labels, name): value for name, value in measures.items()},
             "swarmlab_arm_objective": {
                 (*labels, name): 1 if better == "higher" else -1 for name, better in self.objectives.items()
             },

@@ -90,6 +90,8 @@ class OpenMetricsWriter:
     def __init__(self, labels: Mapping[str, str]) -> None:
         #: Offset that is added to all timestamps, in seconds.
         self.shift = 0.0
+        #: Later times, without the shift, at which the text repeats the last snapshot.
+        self.repeats: Sequence[float] = ()
         #: Like `shift`, they may change until the text is written.
         self.labels = dict(labels)
         #: {family: {(name, further labels) of a sample: its value at each of `times`, or NaN}}
@@ -155,6 +157,7 @@ class OpenMetricsWriter:
         if family.name not in self._series:
             return
         times = [f"{time + self.shift:.3f}" for time in self.times]
+        repeats = [f"{time + self.shift:.3f}" for time in self.repeats]
         closing = _CLOSING.get(family.name, "0.0") if family.kind in ("gauge", "unknown") else ""
         for (name, labels), values in self._series[family.name].items():
             head, before = _format_head(name, {**self.labels, **dict(labels)}), _MISSING
@@ -164,12 +167,20 @@ class OpenMetricsWriter:
                 elif closing and before == before:
                     yield f"{head} {closing} {time}\n"
                 before = value
+            if before == before:
+                yield from (f"{head} {before!r} {time}\n" for time in repeats)
 
 
 _MISSING = float("nan")
 #: {gauge: its value after its end}. For the others it is 0, which changes neither a sum nor a maximum over managers.
 _CLOSING = dict.fromkeys(
-    ("swarmlab_arm_node_tasks", "swarmlab_raft_applied_index", "swarmlab_rebalance_budget_left_moves"), "NaN"
+    (
+        "swarmlab_arm_measure",
+        "swarmlab_arm_node_tasks",
+        "swarmlab_raft_applied_index",
+        "swarmlab_rebalance_budget_left_moves",
+    ),
+    "NaN",
 )
 
 

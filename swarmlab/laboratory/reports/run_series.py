@@ -19,11 +19,22 @@ START = EPOCH / 1e9
 _DAY = 86_400
 #: Most characters of a name before its digest, and those of the digest.
 _NAME, _DIGEST = 48, 8
+#: Part of the digest. A name is imported only once, so other series for the same run need another number.
+_FORMAT = 2
+#: The time range continues after the run, for this share of it and at least these seconds. Grafana rounds the end of
+#: a range down to its step, and draws a value from its time onwards, so the final state needs two steps.
+_MARGIN_SHARE, _LEAST_MARGIN = 0.05, 30
+#: Least seconds of a time range. The result of tasks that arrive together fills it.
+_SHORTEST_RANGE = 120
+#: Seconds for which a sample is sure to be shown: Prometheus looks back five minutes.
+_LOOKBACK = 240
+#: Most repetitions of a final state: more than a dashboard has columns.
+_REPEATS = 240
 
 
 def unique_run_name(words: str, *content: object) -> str:
     """Return a name that is fit for a file and a query: the words, and a digest of all that makes up the run."""
-    digest = hashlib.sha256(repr((words, content)).encode()).hexdigest()[:_DIGEST]
+    digest = hashlib.sha256(repr((_FORMAT, words, content)).encode()).hexdigest()[:_DIGEST]
     return "-".join([*re.findall(r"\w+", words[:_NAME]), digest])
 
 
@@ -32,12 +43,14 @@ def with_series(
 ) -> dict[float, ArmSample]:
     """Return the samples with these series of the result as further measures, as far as it has them."""
     series = {name: result.series[name] for name in sorted(names) if result.series.get(name)}
+    nodes_used = result.series.get("nodes_used")
     found = {}
     for seconds, sample in samples.items():
         place = max(0, bisect_right(result.at, seconds - START) - 1)
-        found[seconds] = replace(
-            sample, measures={**sample.measures, **{name: values[place] for name, values in series.items()}}
-        )
+        measures = {name: values[place] for name, values in series.items()}
+        if nodes_used and not nodes_used[place]:  # The first tasks may have come since that sample of the result.
+            measures.pop("packing", None)
+        found[seconds] = replace(sample, measures={**sample.measures, **measures})
     return found
 
 
@@ -84,16 +97,23 @@ class RunSeries:
         return max((writer.times[-1] for writer in self._writers if writer.times), default=START)
 
     @property
+    def _shown_seconds(self) -> int:
+        """Length of the time range."""
+        length = self.last_time - START
+        margin = max(_MARGIN_SHARE * length, _LEAST_MARGIN)
+        return max(math.ceil(length + margin), _SHORTEST_RANGE)
+
+    @property
     def time_range(self) -> tuple[int, int]:
         """Start and end in whole seconds since 1970."""
-        return math.floor(START + self.shift), math.ceil(max(self.last_time, START + 1) + self.shift)
+        return math.floor(START + self.shift), math.ceil(START + self._shown_seconds + self.shift)
 
     def shift_into_the_past(self) -> None:
         """Let a run of more than a day begin earlier, by whole days, so that it ends on the first day of all runs.
 
         Prometheus drops scraped samples that are older than the end of an imported run.
         """
-        self.shift = -_DAY * ((self.last_time - START) // _DAY)
+        self.shift = -_DAY * (self._shown_seconds // _DAY)
 
     def lines(self) -> Iterator[str]:
         """Return the lines of the OpenMetrics text."""
@@ -109,4 +129,13 @@ class RunSeries:
         writers: Sequence[OpenMetricsWriter] = (*self._writers, own)
         for writer in writers:
             writer.shift = self.shift
+            writer.repeats = self._list_repeats(max(writer.times, default=START))
         return writers[0].lines(*writers[1:])
+
+    def _list_repeats(self, last: float) -> Sequence[int]:
+        """Return the times that keep a sample of the time `last` visible until the end of the range."""
+        end = int(START) + self._shown_seconds
+        if end - last <= _LOOKBACK:
+            return ()
+        step = max(self._shown_seconds // _REPEATS, _LOOKBACK)
+        return range(end, math.ceil(last), -step)[::-1]
