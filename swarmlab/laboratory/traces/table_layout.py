@@ -42,6 +42,9 @@ def find_layout(
     rows = {number: split_line(line, delimiter) for number, line in lines.items()}
     whole = [number for number, row in rows.items() if len(row) == width]
     data = [number for number in whole if any(map(NUMERIC.fullmatch, rows[number]))]
+    # A title such as `Run 1` looks like data, but the header follows it.
+    if len(data) > 1 and data[0] == whole[0] and data[1] != whole[1] and is_header(rows[whole[1]]):
+        del data[0]
     above = [number for number in rows if not data or number < data[0]]
     # A spreadsheet fills the row of a title with empty cells.
     texts = [number for number in above if number in whole and 2 * sum(map(bool, rows[number])) > width]

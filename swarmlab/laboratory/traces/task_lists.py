@@ -54,7 +54,8 @@ def complete_tasks(table: TextTable) -> bool:
         elif questions and has_sizes and lacks_cpus:
             questions["cpus==1"] = "no column has CPUs"
         table.drop_unreadable("priority", lambda cell, _: int(re.sub(r"\.0*$", "", cell)), "whole numbers")
-        if "job" in table and table.settings.join is None:
+        is_log = has_sizes and "arrival" in table
+        if "job" in table and table.settings.join is None and not is_log:
             table.settings = table.settings._replace(join=False)
     _refuse(table, questions)
     _describe_run_times(table, is_list=is_list)

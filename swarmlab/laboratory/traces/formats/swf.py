@@ -153,8 +153,9 @@ def _is_swf(start: str) -> bool:
     is_csv = line.count(",") >= len(COLUMNS) - 1 and _HEADER.search(start) is None
     if len(cells) != len(COLUMNS) or not all(map(_NUMBER.fullmatch, cells)) or is_csv:
         return False
-    # Other grids of numbers have neither a status nor unknown values.
-    return float(cells[COLUMNS.index("status")]) <= int(_CANCELLED) or "-1" in cells
+    # A grid of run times has no header, no status, and no value that is 0 or unknown.
+    has_status = float(cells[COLUMNS.index("status")]) <= int(_CANCELLED)
+    return has_status or min(map(float, cells)) <= 0 or _HEADER.search(start) is not None
 
 
 def _add_columns(table: TextTable) -> int:

@@ -281,3 +281,17 @@ def test_samples_are_no_list() -> None:
 
 def test_jobs_keep_their_sizes_if_any_task_has_one() -> None:
     assert tasks(save("length,cpus\n30,0\n40,2") + " | jobs:per=task") == [(0, 30, 0), (0, 40, 2)]
+
+
+@pytest.mark.parametrize("text", ["Run 1\nid length\n1 30\n2 1200", "2\nlength\n30\n1200"])
+def test_a_title_may_have_a_number(text: str) -> None:
+    assert tasks(save(text)) == BAG
+
+
+@pytest.mark.parametrize("text", ["; MaxProcs: 16\n" + "9 " * 18, "9 " * 17 + "0"])
+def test_a_log_may_begin_with_an_unusual_status(text: str) -> None:
+    assert open_trace(save(text, "log.txt")).about["format"] == "swf"
+
+
+def test_a_log_keeps_its_gangs_with_any_name_for_run_times() -> None:
+    assert open_trace(save("job,arrival,cpus,exec_time\na,0,1,5\na,0,2,5\nb,1,1,7")).job.tolist() == [0, 0, 1]
