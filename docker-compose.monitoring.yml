@@ -6,6 +6,18 @@
 name: swarmlab-monitoring
 
 services:
+  # Runs once at each start. It lets the other two read their files, whatever your umask is.
+  setup:
+    image: prom/prometheus:v2.55.1
+    user: "0"
+    network_mode: none
+    entrypoint: [sh, /project/prometheus/setup.sh, /project, /store, /copies]
+    volumes:
+      - ./grafana:/project:z
+      - ${XDG_DATA_HOME:-~}/.swarmlab-monitoring:/store:z
+      - configuration:/copies/prometheus
+      - provisioning:/copies/provisioning
+
   prometheus:
     image: prom/prometheus:v2.55.1
     # The script imports the stored runs, also those that come later, and starts Prometheus with the flags.
@@ -19,11 +31,15 @@ services:
       # Only live clusters need it. With rootless Docker or Podman, set SWARMLAB_HOST to an address of this machine.
       - host.docker.internal:${SWARMLAB_HOST:-host-gateway}
     volumes:
-      - ./grafana/prometheus:/etc/prometheus:ro,z
-      - ./grafana/runs:/runs:ro,z
+      - configuration:/etc/prometheus:ro
+      - ${XDG_DATA_HOME:-~}/.swarmlab-monitoring/grafana/runs:/runs/store:ro,z
+      - ./grafana/runs:/runs/project:ro,z
       - prometheus:/prometheus
     ports:
       - 127.0.0.1:9090:9090
+    depends_on:
+      setup:
+        condition: service_completed_successfully
     restart: unless-stopped
 
   grafana:
@@ -38,7 +54,7 @@ services:
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/cluster.json
     volumes:
-      - ./grafana/provisioning:/etc/grafana/provisioning:ro,z
+      - provisioning:/etc/grafana/provisioning:ro
       - ./grafana/dashboards:/var/lib/grafana/dashboards:ro,z
     ports:
       - 127.0.0.1:3000:3000
@@ -47,4 +63,6 @@ services:
     restart: unless-stopped
 
 volumes:
+  configuration:
   prometheus:
+  provisioning:

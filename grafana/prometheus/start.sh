@@ -1,7 +1,8 @@
 #!/bin/sh
 # start.sh RUNS DATA FLAG...
 #
-# Runs Prometheus with these flags on the folder DATA, and imports each file RUNS/*.om once: at the start, and when it appears.
+# Runs Prometheus with these flags on the folder DATA, and imports each of RUNS/*.om and RUNS/*/*.om once by its name:
+# at the start, and when it appears.
 # A running Prometheus would read new blocks only after up to a minute, so it is restarted for them.
 set -eu
 runs=$1 data=$2
@@ -10,9 +11,9 @@ imported=$data/imported-runs staged=$data/staged-runs server='' refused=/
 
 # Converts the new runs to blocks, each in a folder of its name.
 stage() {
-    for file in "$runs"/*.om; do
+    for file in "$runs"/*.om "$runs"/*/*.om; do
         name=${file##*/}
-        [ -f "$file" ] && [ ! -e "$imported/$name" ] || continue
+        [ -f "$file" ] && [ ! -e "$imported/$name" ] && [ ! -e "$staged/$name" ] || continue
         case $refused in *"/$name/"*) continue ;; esac
         # With blocks of two hours, promtool would read the file once for each two hours of the run.
         if ! promtool tsdb create-blocks-from --quiet --max-block-duration=8760h openmetrics "$file" "$staged/$name"; then

@@ -5,6 +5,7 @@ import math
 import re
 import shutil
 import subprocess
+import tempfile
 import time
 import urllib.error
 import urllib.parse
@@ -60,15 +61,19 @@ class Prometheus(NamedTuple):
 
 @contextmanager
 def compose_prometheus(folder: Path, *ports: int) -> Iterator[Prometheus]:
-    """Run the service `prometheus` of the Compose file in `folder`, with paths of this machine in place of its mounts.
+    """Run the service `prometheus` of the Compose file, with paths of this machine in place of its mounts.
 
-    It scrapes the clusters at these ports of the loopback each second, in place of those of the Docker host.
+    `folder` stands for the clone and for XDG_DATA_HOME. The server scrapes the clusters at these ports of the loopback
+    each second, in place of those of the Docker host.
     """
-    service = yaml.safe_load((folder / COMPOSE_FILE).read_text())["services"]["prometheus"]
+    text = (GRAFANA.parent / COMPOSE_FILE).read_text().replace("${XDG_DATA_HOME:-~}", ".")
+    service = yaml.safe_load(text)["services"]["prometheus"]
     mounts = {volume.split(":")[1]: folder / volume.split(":")[0] for volume in service["volumes"]}
-    config = shutil.copytree(mounts["/etc/prometheus"], folder / "config", dirs_exist_ok=True)
-    mounts["/etc/prometheus"] = config
+    config = shutil.copytree(GRAFANA / "prometheus", mounts["/etc/prometheus"], dirs_exist_ok=True)
     mounts["/prometheus"].mkdir(exist_ok=True)
+    mounts["/runs"] = Path(tempfile.mkdtemp(dir=folder))
+    for name in ("store", "project"):
+        (mounts["/runs"] / name).symlink_to(mounts[f"/runs/{name}"])
     settings = yaml.safe_load((config / "prometheus.yml").read_text())
     settings["global"] = dict.fromkeys(settings["global"], "1s")
     [job] = settings["scrape_configs"]

@@ -3,22 +3,21 @@
 import json
 import os
 import re
-import stat
 from pathlib import Path
 
 import pytest
 from board_files import GRAFANA
-from board_reader import COMPOSE_FILE, OpenBoard, Prometheus, compose_prometheus, needs_prometheus
+from board_reader import OpenBoard, Prometheus, compose_prometheus, needs_prometheus
 from command_line import run_command
 from compat.releases import Release, for_each_file
 from msgspec.structs import replace
 
-from swarmlab.cli.laboratory import grafana_folder
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.reports.chart import ARMS
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
+RUNS = Path(".swarmlab-monitoring/grafana/runs")
 REJOIN = str(SCENARIOS / "rejoin.yml")
 AB = ("ab", "--seeds", "6", "--jobs", "1", "-q", "--report-only")
 #: Tasks wait at times, so a further event in the simulation would change its decisions.
@@ -30,6 +29,7 @@ PACKING = (*AB, "--candidate", "binpack", "--metric", "packing", "--workload", T
 @pytest.fixture(autouse=True)
 def outside_of_a_clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
 
 
 def store(*words: str) -> str:
@@ -69,7 +69,7 @@ def ordered_rows(board: OpenBoard, title: str) -> list[tuple[str, dict[str, floa
 def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
     link = store(*PACKING, "--cluster", "5x4cpu/16GiB", "--json", "ab.json", "--openmetrics", "ab.om")
     [comparison] = json.loads(Path("ab.json").read_text())["comparisons"]
-    assert [path.read_text() for path in Path("grafana/runs").iterdir()] == [Path("ab.om").read_text()]
+    assert [path.read_text() for path in RUNS.iterdir()] == [Path("ab.om").read_text()]
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
         assert board.options["arm"] == ["spread (baseline)", "binpack"]
@@ -178,7 +178,7 @@ def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize("missing", ["chart", "(chart|line|cell)"])
 def test_a_run_without_the_series_of_later_releases_is_shown(tmp_path: Path, missing: str) -> None:
     link = store(*AB, "--candidate", "rebalance", "--workload", REJOIN)
-    [stored] = Path("grafana/runs").iterdir()
+    [stored] = RUNS.iterdir()
     stored.write_text(re.sub(f"(?m)^.*swarmlab_experiment_{missing}_position.*\n", "", stored.read_text()))
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
@@ -226,7 +226,7 @@ def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
     reports = [f"--{name}={name}" for name in ("json", "markdown", "html", "junit", "openmetrics")]
     link = store(*AB, "--candidate", "rebalance", "--workload", file, "--export-label", "run=日本語", *reports)
     assert json.loads(Path("json").read_text())["plan"]["setting"]["workload"] == file
-    [stored] = Path("grafana/runs").iterdir()
+    [stored] = RUNS.iterdir()
     assert stored.name.startswith("日本語-")
     stored.write_text(stored.read_text().replace('"w4"', '"(max)"'))
     with compose_prometheus(tmp_path) as server:
@@ -234,18 +234,6 @@ def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
         assert r"on caf\udce9.yml;" in next(iter(board.last("How it was judged")))
         rows = board.series("Tasks on each node: spread (baseline)")
     assert [row.last for row in rows if row.legend == "(max)"] == [4, 0]
-
-
-def test_a_folder_of_a_clone_uses_its_compose_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    words = ["sim", "run", "-q", "--scenario", REJOIN, "--grafana", "--strategy"]
-    run_command([*words, "spread"])
-    for name in (".git", "examples"):
-        Path(name).mkdir()
-    monkeypatch.chdir("examples")
-    result = run_command([*words, "rebalance"])
-    assert f"docker compose -f ../{COMPOSE_FILE} up" in result.out
-    assert (result.err, list(Path().iterdir())) == ("", [])
-    assert len(list(Path("../grafana/runs").iterdir())) == 2
 
 
 @needs_prometheus
@@ -277,7 +265,7 @@ def test_a_simulated_change_of_leader_counts_nothing_twice(tmp_path: Path) -> No
 def test_each_run_is_imported_once_also_while_prometheus_runs(tmp_path: Path) -> None:
     """Two runs differ only in their cluster. A damaged file keeps neither from Prometheus."""
     small = store(*PACKING, "--cluster", "5x4cpu/16GiB")
-    Path("grafana/runs/a-damaged.om").write_text("no metrics\n")
+    (RUNS / "a-damaged.om").write_text("no metrics\n")
 
     def nodes(server: Prometheus, link: str) -> int:
         return len(open_link(server, link).cells("Services on each node: binpack"))
@@ -334,44 +322,10 @@ def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
         assert all(cells["Baseline"] for _, cells in ordered_rows(board, "Scorecard")[:6])
 
 
-def test_a_private_clone_is_opened_to_the_containers_unless_a_file_was_edited(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    grafana_folder.prepare_folder()
-    paths = list(Path("grafana").rglob("*"))
-    for is_edited in (False, True):
-        for path in paths:
-            path.chmod(path.stat().st_mode & 0o700)
-        if is_edited:
-            Path("grafana/prometheus/prometheus.yml").write_text("password: mine")
-        grafana_folder.prepare_folder()
-        assert {bool(path.stat().st_mode & stat.S_IROTH) for path in paths} == {not is_edited}
-        assert ("type: chmod -R go+rX grafana/dashboards" in capsys.readouterr().err) == is_edited
-
-
 def test_an_export_does_not_change_the_run() -> None:
     words = ["sim", "run", "-q", "-o", "json", "--cluster", "3x4cpu/16GiB", "--workload", TASKS]
     flags = [], ["--grafana"], ["--export", "openmetrics", "file", "--export-every", "1s"]
     assert len({json.loads(run_command([*words, *more]).out)["log_sha256"] for more in flags}) == 1
-
-
-def test_files_are_readable_in_containers_and_those_of_the_user_stay() -> None:
-    words = ["sim", "run", "-q", "--scenario", REJOIN, "--strategy", "spread", "--grafana"]
-    before = os.umask(0o077)
-    try:
-        assert f"{COMPOSE_FILE} and the directory grafana are new" in run_command(words).err
-    finally:
-        os.umask(before)
-    assert all(path.stat().st_mode & stat.S_IROTH for path in Path().rglob("*"))
-    for name in ("grafana/prometheus/prometheus.yml", "grafana/dashboards/compare.json"):
-        Path(name).write_text("mine")
-    assert "the files grafana/dashboards/compare.json differ" in run_command(words).err
-    assert Path("grafana/dashboards/compare.json").read_text() == "mine"
-    Path(COMPOSE_FILE).unlink()
-    result = run_command(words)
-    assert result.code != 0
-    assert "compare.json is not from this version of swarmlab" in result.err
-    assert not Path(COMPOSE_FILE).exists()
 
 
 @pytest.mark.parametrize(
@@ -421,7 +375,7 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
     workload = "services:count=1,replicas=1,cpu=4 | usage:cpu=1.25,daily=0,bursts=0,span=10m"
     words = "sim", "run", "-q", "--cluster", "1x4cpu/64GiB", "--plugin", "./mine.py", "--workload", workload
     link = store(*words)
-    assert run_command([*words, "--export", "openmetrics", "grafana/runs/cluster.om"]).code == 0
+    assert run_command([*words, "--export", "openmetrics", f"{RUNS}/cluster.om"]).code == 0
     with compose_prometheus(tmp_path) as server:
         cells = open_link(server, link).cells("Scorecard")
         assert (cells["hot at the end"], cells["cold at the end"]) == ({"spread": 7}, {"spread": 3})

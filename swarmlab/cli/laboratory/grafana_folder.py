@@ -1,8 +1,9 @@
 """`--grafana`: stores a run where docker-compose.monitoring.yml imports it, and prints the link to its dashboard."""
 
+import json
 import os
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
@@ -10,6 +11,7 @@ from urllib.parse import urlencode
 from swarmlab import api
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
+from swarmlab.edges.directories import READABLE, create_directory
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.reports.run_series import RunSeries
@@ -25,83 +27,76 @@ _SHIPPED = (str(COMPOSE_FILE), "grafana/dashboards", "grafana/prometheus", "graf
 _READABLE = 0o644
 #: Users add their clusters to this one.
 _EDITABLE = _FOLDER / "prometheus" / "prometheus.yml"
+#: First line of a Compose file that only includes that of the store.
+_SHORTCUT = "# Written by swarmlab --grafana. It starts the Compose file that all your directories share.\n"
 
 
-def _find_home() -> Path:
-    """Return the relative path of the nearest folder of this git repository with the Compose file, or else "."."""
+def find_store() -> Path:
+    """Return this user's directory with the Compose file, the dashboards and the runs. The Compose file names it too.
+
+    It is not below ~/.local/share, since Docker would create missing parents as root.
+    """
+    return Path(os.environ.get("XDG_DATA_HOME") or Path.home()).absolute() / ".swarmlab-monitoring"
+
+
+def _find_project() -> Path:
+    """Return the nearest folder of this git repository with a Compose file, or else the working directory."""
     here = Path.cwd()
     folders = [here, *here.parents]
     depth = next((up for up, folder in enumerate(folders) if (folder / ".git").exists()), 0)
-    return next((Path(*[".."] * up) for up in range(depth + 1) if (folders[up] / COMPOSE_FILE).exists()), Path())
+    return next((folder for folder in folders[: depth + 1] if (folder / COMPOSE_FILE).exists()), here)
 
 
 def prepare_folder() -> None:
-    """Write the Compose file and what it mounts, as far as they are missing.
-
-    Raises:
-        StateError: A file cannot be written, or the folder `grafana` belongs to something else.
-    """
+    """Bring the store up to date, and copy the project's runs into it. Raises StateError."""
     try:
-        home = _find_home()
-        shipped = {home / path: data for path, data in read_shipped_files(*_SHIPPED)}
-        if not (home / COMPOSE_FILE).exists():
-            for path in sorted(_FOLDER.rglob("*")):
-                if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):
-                    raise api.StateError(
-                        f"--grafana: {path} is not from this version of swarmlab, wanted: a working directory with "
-                        f"{COMPOSE_FILE}, or without a directory {_FOLDER}"
-                    )
-        for folder in sorted({home / RUNS, *(parent for path in shipped for parent in path.parents)}):
-            if not folder.is_dir():
-                folder.mkdir()
-                folder.chmod(_READABLE | 0o111)
-        missing = [path for path in shipped if not path.exists()]
-        for path in missing:
-            write_lines(path, [shipped[path].decode()], _READABLE)
-        _open_to_containers(home, shipped)
-        other = [str(path) for path, data in shipped.items() if path != home / _EDITABLE and path.read_bytes() != data]
+        store, project = find_store(), _find_project()
+        create_directory(store)
+        create_directory(store / RUNS, READABLE)
+        for path, data in read_shipped_files(*_SHIPPED):
+            if path != _EDITABLE or not (store / path).exists():
+                create_directory(store / path.parent, READABLE)
+                write_lines(store / path, [data.decode()], _READABLE)
+        for path in (project / RUNS).glob("*.om"):
+            if not (store / RUNS / path.name).exists():
+                _copy_run(path, store)
+        _write_shortcut(project / COMPOSE_FILE, store / COMPOSE_FILE)
     except OSError as error:
         raise api.StateError(f"--grafana: {error.filename}: {error.strerror}") from error
-    if COMPOSE_FILE in missing:
-        print_line(f"Note: {COMPOSE_FILE} and the directory {_FOLDER} are new in this directory", error=True)
-    if other:
-        note = "differ from those of this version, and were kept; delete them, and --grafana writes new ones"
-        print_line(f"Note: the files {', '.join(other)} {note}", error=True)
 
 
-def _open_to_containers(home: Path, shipped: Mapping[Path, bytes]) -> None:
-    """Let other users read what Compose mounts, as in a clone with the umask 027. Raises OSError.
+def _write_shortcut(path: Path, target: Path) -> None:
+    """Let the Compose command work without a path. A Compose file of a clone, or of the user, stays."""
+    text = path.read_text(encoding="utf-8", errors="replace") if path.exists() else _SHORTCUT
+    if not text.startswith(_SHORTCUT):
+        if target.parent.name not in text:
+            print_line(f"Note: {path} shows no runs of other directories; use: {write_compose_command()}", error=True)
+    elif os.access(path.parent, os.W_OK):
+        included = json.dumps(str(target).replace("$", "$$"), ensure_ascii=False)
+        write_lines(path, [_SHORTCUT, "name: swarmlab-monitoring\n", f"include: [{included}]\n"])
 
-    A file with content of the user may hold a password, so then nothing changes, and a note has the command.
-    """
-    mounts = sorted(
-        {home / RUNS, *(path for file in shipped for path in file.parents if path.parent == home / _FOLDER)}
-    )
-    paths = [path for mount in mounts for path in (mount, *mount.rglob("[!.]*")) if not path.is_symlink()]
-    needed = {path: 0o055 if path.is_dir() else 0o044 for path in paths}
-    closed = [path for path, bits in needed.items() if path.stat().st_mode & bits != bits]
-    if not closed:
-        return
-    files = [path for path in paths if path.is_file() and path.suffix != ".om"]
-    is_public = all(path in shipped and path.read_bytes() == shipped[path] for path in files)
-    if is_public and all(path.stat().st_uid == os.geteuid() for path in closed):
-        for path in closed:
-            path.chmod(path.stat().st_mode | needed[path])
-        print_line(
-            f"Note: the files in {home / _FOLDER} that the containers mount are now readable for all", error=True
-        )
-    else:
-        command = shlex.join(["chmod", "-R", "go+rX", *map(str, mounts)])
-        print_line(f"Note: the containers run as other users, and cannot read {closed[0]}; type: {command}", error=True)
+
+def _copy_run(path: Path, folder: Path) -> None:
+    with path.open(encoding="utf-8", errors="surrogateescape") as lines:
+        write_lines(folder / RUNS / path.name, lines, _READABLE)
 
 
 def store_run(run: "RunSeries") -> None:
     """Store a run with a unique name. Raises StateError."""
-    path = _find_home() / RUNS / f"{run.name}.om"
+    path = find_store() / RUNS / f"{run.name}.om"
     try:
         write_lines(path, run.lines(), _READABLE)
+        # The project's Compose file misses the store under sudo, or if an earlier release wrote it.
+        project = _find_project()
+        if os.access(project / RUNS, os.W_OK):
+            _copy_run(path, project)
     except OSError as error:
         raise api.StateError(f"--grafana: {path}: {error.strerror}") from error
+
+
+def write_compose_command() -> str:
+    """Return the command that starts Prometheus and Grafana from any directory."""
+    return shlex.join(["docker", "compose", "-f", str(find_store() / COMPOSE_FILE), "up"])
 
 
 def print_link(run: "RunSeries", output: str) -> None:
@@ -109,15 +104,15 @@ def print_link(run: "RunSeries", output: str) -> None:
     start, end = run.time_range
     dashboard = JOB_DASHBOARD if run.has_jobs else DASHBOARD
     link = f"{dashboard}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
-    for line in (f"Grafana: {link}", f"If it is not running: docker compose -f {_find_home() / COMPOSE_FILE} up"):
+    for line in (f"Grafana: {link}", f"If it is not running: {write_compose_command()}"):
         print_line(line, error=output not in ("table", "wide"))
 
 
 def write_lines(path: Path, lines: Iterable[str], mode: int | None = None) -> None:
     """Write a file, which gets its name when it is complete: it may be imported at once. Raises OSError."""
-    fresh = path.with_name(f".{path.name}.new")
+    fresh = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
-        with fresh.open("w", encoding="utf-8") as file:
+        with fresh.open("w", encoding="utf-8", errors="surrogateescape") as file:
             file.writelines(lines)
         if mode is not None:
             fresh.chmod(mode)

@@ -4,6 +4,7 @@ import argparse
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.cli.laboratory.grafana_folder import prepare_folder, write_compose_command
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 
@@ -28,3 +29,6 @@ def examples(options: argparse.Namespace) -> None:
             f"{error.filename or folder}: {error.strerror}, wanted: a directory for the examples"
         ) from error
     print_line(f"files written to {folder}: {written}")
+    if options.grafana:
+        prepare_folder()
+        print_line(f"Start Grafana with: {write_compose_command()}")
