@@ -186,7 +186,9 @@ class _ImageRepository:
 
         try:
             response = send()
-        except requests.ConnectionError:
+        except requests.ConnectionError as error:
+            if "CERTIFICATE_VERIFY_FAILED" in str(error):
+                raise self._to_certificate_error(error) from error
             if "Authorization" in self._headers or not self._is_insecure():
                 raise
             self._url = self._url.replace("https:", "http:", 1)
@@ -201,6 +203,12 @@ class _ImageRepository:
             response.close()
             raise api.ExecutorError(self._describe_failure(response))
         return response
+
+    def _to_certificate_error(self, error: requests.ConnectionError) -> api.ExecutorError:
+        assert error.request is not None
+        host = urlsplit(str(error.request.url)).hostname  # It may be the target of a redirect.
+        remedy = f"if it is self-signed, save it as {_CERTIFICATES / self._registry / 'ca.crt'}"
+        return api.ExecutorError(f"the TLS certificate of {host} is not trusted; {remedy}", temporary=True)
 
     def _is_own(self, response: requests.Response) -> bool:
         """Return whether the response is from the registry, and not from the target of a redirect."""

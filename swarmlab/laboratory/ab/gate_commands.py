@@ -44,7 +44,8 @@ def write_opt_in(deployments: Sequence[str], *, pauses: bool) -> tuple[str, ...]
         )
     return _to_subshell(
         *_WRITE_MANIFEST,
-        f"kubectl get {_WATCHDOG} ||",  # Users adapt the manifest.
+        f"found=$(kubectl get {_WATCHDOG} --ignore-not-found) || exit",
+        '[ -n "$found" ] ||',  # Users adapt the manifest.
         f"  kubectl apply -f {_MANIFEST}",
         f"kubectl rollout status {_WATCHDOG} --timeout 5m || exit",
         # A rollout to 0 replicas also succeeds.

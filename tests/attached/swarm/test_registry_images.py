@@ -4,6 +4,9 @@ import asyncio
 import hashlib
 import json
 import os
+import shutil
+import ssl
+import subprocess
 from base64 import b64encode
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -337,3 +340,30 @@ async def test_a_service_that_becomes_movable_waits_for_its_lookup(is_readable, 
         assert load_promise(attached.core.view, "web").objection == "its image has not been looked up yet"
         await attached._read_registries()
         assert not load_promise(attached.core.view, "web").objection
+
+
+@pytest.fixture
+def self_signed(tmp_path):
+    """The context of a server, whose certificate is ca.crt."""
+    words = "req -x509 -newkey rsa:2048 -nodes -keyout key -out ca.crt -subj /CN=x -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(["openssl", *words.split()], cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "ca.crt", tmp_path / "key")
+    return context
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+async def test_a_self_signed_registry_names_the_file_that_helps(registries, self_signed, tmp_path, monkeypatch):
+    own, _ = registries
+    monkeypatch.setattr(registry, "_CERTIFICATES", tmp_path)
+    server = RawTestServer(own.respond)
+    await server.start_server(ssl=self_signed)
+    async with server:
+        own.host = f"127.0.0.1:{server.port}"
+        image, authority = own.push("1", "/data"), tmp_path / own.host / "ca.crt"
+        with pytest.raises(api.ExecutorError, match=f"certificate of 127.0.0.1 is not trusted; .* {authority}$"):
+            await read_volumes(image)
+        authority.parent.mkdir()
+        shutil.copy(tmp_path / "ca.crt", authority)
+        assert await read_volumes(image) == ("/data",)

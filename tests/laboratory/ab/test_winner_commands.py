@@ -319,7 +319,7 @@ def test_a_standstill_is_explained_by_the_note_that_has_a_setting():
 
 @pytest.mark.parametrize(
     ("failing", "patches"),
-    [("nothing", 2), ("apply", 2), ("get", 2), ("get*|*apply", 0), ("watchdog", 0), ("wait", 0), ("patch", 1)],
+    [("nothing", 2), ("apply", 2), ("get", 0), ("watchdog", 0), ("wait", 0), ("patch", 1)],
 )
 def test_no_gate_is_added_after_a_failed_step(failing, patches):
     fakes = f'swarmlab() {{ :; }}; mktemp() {{ :; }}; kubectl() {{ echo "$1"; case "$*" in *{failing}*) false; esac; }}'
@@ -327,6 +327,14 @@ def test_no_gate_is_added_after_a_failed_step(failing, patches):
     script = "\n".join([fakes, *write_opt_in(names, pauses=True), *write_opt_out(names), "echo shell-lives"])
     called = subprocess.check_output(["sh"], input=script, text=True).split()
     assert (called.count("patch"), called[-1]) == (patches, "shell-lives")
+
+
+@pytest.mark.parametrize("found", ["", "swarmlab-watchdog"])
+def test_only_a_missing_watchdog_is_installed_and_that_is_no_error(found):
+    cases = f"get*--ignore-not-found) echo {found};; get*) echo NotFound; false;; apply*) echo applied"
+    fakes = f'swarmlab() {{ :; }}; mktemp() {{ :; }}; kubectl() {{ case "$*" in {cases};; esac; }}'
+    said = subprocess.check_output(["sh"], input="\n".join([fakes, *write_opt_in(["a/b"], pauses=False)]), text=True)
+    assert said.split() == ([] if found else ["applied"])
 
 
 @pytest.mark.parametrize(
