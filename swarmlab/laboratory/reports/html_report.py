@@ -18,6 +18,7 @@ from swarmlab.laboratory.reports.chart_svg import to_svg
 from swarmlab.laboratory.reports.gantt import gantt_html
 from swarmlab.laboratory.reports.mean_charts import bar_chart, choose_chart_metrics, describe_means, measure_bars
 from swarmlab.laboratory.reports.overview import ReportOverview, to_overview, to_sweep_overview
+from swarmlab.laboratory.reports.placement_charts import ShownLoad, distinguishes_nodes, placement_charts
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
@@ -233,15 +234,16 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
 
 def _placements(runs: Mapping[str, RunResult], seed: int) -> list[str]:
     """Return the sections with heat maps of the nodes. The first is the most telling one that has all arms."""
-    note = f"At seed {seed}. Of large clusters, only some nodes."
+    note = f"At seed {seed}. After a run ends, its final state is shown. Of large clusters, only some nodes."
     of_loads = f"CPU or memory, whichever is fuller. {note}"
-    sections = [
-        ("Utilization of each node", of_loads, run_charts.load_charts(runs, "usage")),
-        ("Reserved share of each node", of_loads, run_charts.load_charts(runs, "reservation")),
-        ("Tasks on each node", note, run_charts.heat_charts(runs)),
-    ]
-    sections.sort(key=lambda section: -len(section[2].charts))
-    return [_plot_section(*section, _MOST_COLUMNS) for section in sections]
+    texts: dict[ShownLoad, tuple[str, str]] = {
+        "usage": ("Utilization of each node", of_loads),
+        "reservation": ("Reserved share of each node", of_loads),
+        "tasks": ("Tasks on each node", note),
+    }
+    grids = {load: placement_charts(runs, load) for load in texts}
+    loads = sorted(texts, key=lambda load: (-len(grids[load].charts), not distinguishes_nodes(runs, load)))
+    return [_plot_section(*texts[load], grids[load], _MOST_COLUMNS) for load in loads]
 
 
 def _plot_section(title: str, note: str, grid: ChartGrid, most_columns: int) -> str:

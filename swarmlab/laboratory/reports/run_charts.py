@@ -2,14 +2,11 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import ArrayLike, NDArray
 
 from swarmlab import api
-from swarmlab.api.quantities import count_of, natural_sort_key
-from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.experiment.meters.measures import metric_info
@@ -26,17 +23,13 @@ from swarmlab.laboratory.reports.chart import (
     arm_colour,
     category_axis,
     number_axis,
-    shorten_label,
 )
 
 VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
-#: Maximum number of metrics with a chart of their own, of named nodes in a heat map, and of steps of a distribution.
-_METRICS, _NAMED_NODES, _STEPS = 12, 12, 1000
+#: Maximum number of metrics with a chart of their own, and of steps of a distribution.
+_METRICS, _STEPS = 12, 1000
 #: {seconds: label on an axis of waits}
 _WAITS = {0: "0", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "1 d", 864_000: "10 d"}
-#: Colours of a heat map, from no task to the most.
-_HEAT = np.array([(236, 242, 250), (107, 174, 214), (8, 60, 130)])
-OVERLOAD_COLOUR = "#e02f44"
 #: Series that sum up the run so far, and so keep their value after its end.
 _CUMULATIVE = ("moves", "regret")
 #: {kind of a metric without a series: the series that shows its cause}
@@ -122,76 +115,6 @@ def _mean_and_band(
         outline = np.append(np.nanmin(values, axis=0), np.nanmax(values, axis=0)[::-1])
         yield ChartMark(times + times[::-1], outline.tolist(), line.colour, "area")
     yield line._replace(x=times, y=np.nanmean(values, axis=0).tolist())
-
-
-def heat_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
-    """Return the tasks on each node over time, the arms side by side with a common colour scale."""
-    shown = {arm: run for arm, run in arms.items() if run.heat}
-    most = max([1, *(max(map(max, run.heat)) for run in shown.values())])
-    legend = [_to_legend(tasks / most, count_of(tasks, "task")) for tasks in sorted({0, most // 2, most})]
-    charts = [
-        _node_chart(
-            arm,
-            run,
-            run.heat_nodes or [str(row) for row in range(len(run.heat))],
-            _to_blues(np.array(run.heat) / most),
-            legend,
-        )
-        for arm, run in shown.items()
-    ]
-    return _node_grid(charts)
-
-
-def load_charts(arms: Mapping[str, RunResult], load: Literal["usage", "reservation"]) -> ChartGrid:
-    """Return the used or reserved share of each node over time, for the runs whose samples have it."""
-    legend = [_to_legend(share, f"{100 * share:g} %") for share in (0, 0.25, 0.5, 0.75, 1)]
-    if load == "usage":
-        legend.append(ChartMark((), (), OVERLOAD_COLOUR, label="above 100 %", width=8))
-    legend.append(ChartMark((), (), FAINT, label="no sample" if load == "usage" else "node is unavailable", width=8))
-    charts = []
-    for arm, run in arms.items():
-        if any(sample.loads.get(load) for _, sample in run.samples):
-            samples = [_read_shares(sample, load) for _, sample in run.samples]
-            names = list(dict.fromkeys(name for sample in samples for name in sample))
-            shares = np.array([[sample.get(name, -1.0) for sample in samples] for name in names])
-            image = _to_blues(shares)
-            for cells, colour in (shares > 1, OVERLOAD_COLOUR), (shares < 0, FAINT):
-                image[cells] = tuple(bytes.fromhex(colour[1:]))
-            charts.append(_node_chart(arm, run, names, image, legend))
-    return _node_grid(charts)
-
-
-def _read_shares(sample: ArmSample, load: str) -> Mapping[str, float]:
-    shares = sample.loads.get(load, {})
-    if load == "usage":
-        return shares
-    # Reservations are no overload, even above 100 %.
-    return {node: min(shares.get(node, 0.0), 1.0) for node in sample.nodes}
-
-
-def _to_blues(shares: ArrayLike) -> NDArray[np.uint8]:
-    levels = np.linspace(0, 1, len(_HEAT))
-    return np.stack([np.interp(np.asarray(shares), levels, channel) for channel in _HEAT.T], -1).astype(np.uint8)
-
-
-def _to_legend(share: float, label: str) -> ChartMark:
-    return ChartMark((), (), f"#{_to_blues(share).tobytes().hex()}", label=label, width=8)
-
-
-def _node_chart(
-    arm: str, run: RunResult, names: Sequence[str], image: NDArray[np.uint8], legend: Sequence[ChartMark]
-) -> Chart:
-    """Return a heat map. The image has a row for each of the nodes' names."""
-    rows = sorted(range(len(names)), key=lambda row: natural_sort_key(names[row]))
-    named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
-    nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: shorten_label(names[rows[row]], 16) for row in named})
-    unit, word = time_scale(run)
-    return Chart(arm, number_axis(0, run.at[-1] / unit, f"virtual time in {word}"), nodes, legend, image[rows])
-
-
-def _node_grid(charts: Sequence[Chart]) -> ChartGrid:
-    height = 1.0 + 0.02 * max((chart.y.first - chart.y.last for chart in charts), default=0)
-    return ChartGrid(charts, min(max(height, 2.4), 4.5), min(len(charts), 2) or 1)
 
 
 def change_chart(comparison: Comparison) -> ChartGrid:

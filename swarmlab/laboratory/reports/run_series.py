@@ -38,6 +38,12 @@ def unique_run_name(words: str, *content: object) -> str:
     return "-".join([*re.findall(r"\w+", words[:_NAME]), digest])
 
 
+def to_shown_seconds(length: float) -> int:
+    """Return the length of a time range that shows a run of so many seconds, and its final state."""
+    margin = max(_MARGIN_SHARE * length, _LEAST_MARGIN)
+    return max(math.ceil(length + margin), _SHORTEST_RANGE)
+
+
 def with_series(
     samples: Mapping[float, ArmSample], result: RunResult, names: Collection[str]
 ) -> dict[float, ArmSample]:
@@ -98,10 +104,7 @@ class RunSeries:
 
     @property
     def _shown_seconds(self) -> int:
-        """Length of the time range."""
-        length = self.last_time - START
-        margin = max(_MARGIN_SHARE * length, _LEAST_MARGIN)
-        return max(math.ceil(length + margin), _SHORTEST_RANGE)
+        return to_shown_seconds(self.last_time - START)
 
     @property
     def time_range(self) -> tuple[int, int]:

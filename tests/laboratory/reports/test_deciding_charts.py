@@ -10,7 +10,11 @@ from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.chart import ARMS, FAINT
 from swarmlab.laboratory.reports.html_report import _placements
+from swarmlab.laboratory.reports.placement_charts import OUTAGE_COLOUR, OVERLOAD_COLOUR, placement_charts
+from swarmlab.laboratory.reports.run_series import START
 from swarmlab.laboratory.reports.scene_charts import scene_charts
+
+IDLE, FULL = "#ecf2fa", "#083c82"
 
 
 def a_result(end=10.0, **fields):
@@ -28,13 +32,6 @@ def test_the_deciding_curves_and_the_usage_follow_the_verdict(tmp_path):
     assert "Overloaded nodes" not in page, "no curve is drawn twice"
 
 
-def test_overload_has_its_own_colour_above_100_per_cent():
-    sample = ArmSample(measures={}, nodes={}, services={}, loads={"usage": {"w10": 1.001, "w1": 0.99, "w2": 1.0}})
-    [chart] = run_charts.load_charts({"arm": a_result(samples=((0.0, sample),))}, "usage").charts
-    assert list(chart.y.ticks.values()) == ["w1", "w2", "w10"]
-    assert [f"#{row.tobytes().hex()}" == run_charts.OVERLOAD_COLOUR for row in chart.image] == [False, False, True]
-
-
 def test_the_moves_do_not_fall_when_a_run_ends():
     runs = [a_result(end, series={"moves": (moves,) * 100}) for end, moves in ((5.0, 9), (10.0, 1))]
     [chart] = run_charts.over_time_charts({"arm": runs}).charts
@@ -49,16 +46,71 @@ def test_an_own_measure_keeps_a_name_that_looks_like_a_shipped_one():
     assert (chart.title, chart.unit) == (name, "")
 
 
+def a_sample(nodes, **loads):
+    return ArmSample(measures={}, nodes=nodes, services={}, loads=loads)
+
+
+def a_sampled_result(samples):
+    return a_result(max(samples), samples=tuple((START + at, sample) for at, sample in samples.items()))
+
+
 def a_reserving_result():
-    loads = {"reservation": {"w1": 1.5, "w2": 1.0}}
-    both, one = (ArmSample(measures={}, nodes=own, services={}, loads=loads) for own in ({"w1": 1, "w2": 1}, {"w1": 1}))
-    return a_result(samples=((0.0, both), (5.0, one)), heat=((1,),))
+    return a_sampled_result({0: a_sample({"w1": 1, "w2": 0}, reservation={"w1": 1.0, "w2": 0.0})})
 
 
-def test_reservations_are_no_overload_and_a_failed_node_is_grey():
-    [chart] = run_charts.load_charts({"arm": a_reserving_result()}, "reservation").charts
-    *full, failed = (f"#{cell.tobytes().hex()}" for row in chart.image for cell in row)
-    assert (len(set(full)), failed) == (1, FAINT)
+def to_colours(cells):
+    return [f"#{cell.tobytes().hex()}" for cell in cells]
+
+
+@pytest.mark.parametrize(
+    ("load", "colours"),
+    [
+        ("usage", [FULL, FAINT, IDLE, OUTAGE_COLOUR, OVERLOAD_COLOUR]),
+        ("reservation", [FULL, IDLE, IDLE, OUTAGE_COLOUR, FULL]),
+        ("tasks", [FULL, FULL, IDLE, OUTAGE_COLOUR, FULL]),
+    ],
+)
+def test_the_final_state_of_a_batch_fills_the_picture_with_its_outages(load, colours):
+    shares = {"w10": 1.001, "w1": 1.0}
+    last = a_sample({"w10": 3, "w1": 3, "w2": 3, "w3": 0}, usage=shares, reservation=shares)
+    [chart] = placement_charts({"arm": a_sampled_result({0: a_sample({"w4": 0}), 5: last})}, load).charts
+    assert list(chart.y.ticks.values()) == ["w1", "w2", "w3", "w4", "w10"]
+    assert to_colours(chart.image[:, 30]) == to_colours(chart.image[:, -1]) == colours
+    legend = {mark.colour for mark in chart.marks}
+    assert legend & {FULL, IDLE, FAINT, OUTAGE_COLOUR, OVERLOAD_COLOUR} == set(colours)
+
+
+def test_arms_of_different_lengths_share_the_time_axis():
+    arms = {str(end): a_sampled_result({0: a_sample({"w": 0}), end: a_sample({"w": 2})}) for end in (120, 1200)}
+    short, long = placement_charts(arms, "tasks").charts
+    assert short.x == long.x
+    for chart, minutes in (short, 2), (long, 20):
+        colours = to_colours(chart.image[0])
+        assert colours.count(IDLE) / len(colours) * chart.x.last == pytest.approx(minutes, abs=0.05)
+
+
+@pytest.mark.parametrize(("names", "shown"), [((), "0"), (("w",), "w")])
+def test_a_result_without_samples_has_only_task_counts(names, shown):
+    arms = {"stored": a_result(heat=((0,) * 99 + (4,),), heat_nodes=names), "bare": a_result()}
+    [chart] = placement_charts(arms, "tasks").charts
+    assert (chart.y.ticks, to_colours(chart.image[0, [0, -1]])) == ({0: shown}, [IDLE, FULL])
+    assert not placement_charts(arms, "usage").charts
+
+
+@pytest.mark.parametrize(
+    ("used", "reserved", "title"),
+    [
+        ((0, 0.2), (0, 1), "Utilization"),
+        ((1.1, 1.1), (0, 1), "Utilization"),
+        ((0, 0.0003), (0, 1), "Reserved"),
+        ((0.5, 0.5), (1, 2), "Tasks"),
+        ((), (), "Tasks"),
+    ],
+)
+def test_the_first_picture_has_a_load_that_distinguishes_the_nodes(used, reserved, title):
+    usage, reservation = (dict(zip("ab", shares, strict=False)) for shares in (used, reserved))
+    sample = a_sample({"a": 1, "b": 2}, usage=usage, reservation=reservation)
+    assert _placements({"arm": a_sampled_result({0: sample})}, 1)[0].startswith(f"<h2>{title}")
 
 
 @pytest.mark.parametrize(("arms", "columns"), [(2, 2), (4, 4), (6, 3)])
@@ -68,7 +120,9 @@ def test_placements_stand_side_by_side_with_one_legend(arms, columns):
 
 
 def test_task_counts_lead_if_an_arm_has_no_loads_and_long_names_wrap():
-    first, *_ = _placements({"new": a_reserving_result(), "x" * 60 + " commit=earlier": a_result(heat=((1,),))}, 1)
+    first, *_ = _placements(
+        {"new": a_reserving_result(), "x" * 60 + " commit=earlier": a_result(heat=((1,) * 100,))}, 1
+    )
     assert first.startswith("<h2>Tasks on each node")
     assert ">commit=earlier<" in first
 

@@ -136,13 +136,14 @@ def _by_title(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
 def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
     """Draw plots of all runs together, and return the files."""
     from swarmlab.laboratory.reports import plots, run_charts
+    from swarmlab.laboratory.reports.placement_charts import placement_charts
 
     drawn = _by_title({name: run for name, run in runs.items() if run.at})
     if not drawn:
         return []
     figures = {
         "over-time": plots.plot_charts(run_charts.over_time_charts({name: [run] for name, run in drawn.items()})),
-        "nodes": plots.plot_charts(run_charts.heat_charts(drawn)),
+        "nodes": plots.plot_charts(placement_charts(drawn, "tasks")),
     }
     if with_jobs := {name: run for name, run in drawn.items() if run.periods}:
         waits = run_charts.wait_chart({name: [run] for name, run in with_jobs.items()}, width=5.5)

@@ -1,0 +1,129 @@
+"""Heat maps of the nodes over time. All arms share one colour scale and one time axis."""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from swarmlab.api.quantities import count_of, natural_sort_key
+from swarmlab.framework.metrics.arm_sample import ArmSample
+from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.reports.chart import FAINT, Chart, ChartAxis, ChartGrid, ChartMark, number_axis, shorten_label
+from swarmlab.laboratory.reports.run_charts import time_scale
+from swarmlab.laboratory.reports.run_series import START, to_shown_seconds
+
+ShownLoad = Literal["usage", "reservation", "tasks"]
+
+OVERLOAD_COLOUR, OUTAGE_COLOUR = "#e02f44", "#f2b705"
+#: Colours from idle to full.
+_BLUES = np.array([(236, 242, 250), (107, 174, 214), (8, 60, 130)])
+#: Values of the cells without a load.
+_UNAVAILABLE, _NO_SAMPLE = -1.0, -2.0
+#: Maximum number of named nodes, and the number of columns: more than a run has samples.
+_NAMED_NODES, _COLUMNS = 12, 600
+#: Least difference between shares that tells nodes apart, as on the dashboards.
+_VISIBLE_SHARE = 0.2
+
+
+class _NodeHistory(NamedTuple):
+    """The loads of one arm."""
+
+    names: Sequence[str]
+    seconds: Sequence[float]
+    #: A row for each name, and a column for each time.
+    cells: NDArray[np.float64]
+    #: The last second to draw.
+    end: float
+
+
+def distinguishes_nodes(arms: Mapping[str, RunResult], load: ShownLoad) -> bool:
+    """Return whether the load is fit for the first picture. Task counts always are."""
+    if load == "tasks":
+        return True
+    shares: list[float] = []
+    for run in arms.values():
+        for _, sample in run.samples:
+            shares += sample.loads.get(load, {}).values()
+    highest = _cap_share(max(shares, default=0), load)
+    return highest > 1 or highest - min(shares, default=0) >= _VISIBLE_SHARE
+
+
+def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGrid:
+    """Return a heat map for each run that has this load. A run that ends early keeps its final state."""
+    histories = {arm: history for arm, run in arms.items() if (history := _read_history(run, load))}
+    if not histories:
+        return ChartGrid([], 2.4)
+    longest = max(histories, key=lambda arm: histories[arm].end)
+    end = histories[longest].end
+    unit, word = time_scale(arms[longest])
+    time = number_axis(0, end / unit, f"virtual time in {word}")
+    full, legend = _create_scale(load, np.concatenate([one.cells.ravel() for one in histories.values()]))
+    charts = []
+    for arm, history in histories.items():
+        rows = sorted(enumerate(history.names), key=lambda row: natural_sort_key(row[1]))
+        named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
+        nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: shorten_label(rows[row][1], 16) for row in named})
+        columns = np.searchsorted(history.seconds[1:], np.linspace(0, end, _COLUMNS), side="right")
+        cells = history.cells[[place for place, _ in rows]][:, columns]
+        image = _to_blues(cells / full)
+        for where, colour, _ in _list_special_cells(cells, full):
+            image[where] = tuple(bytes.fromhex(colour[1:]))
+        charts.append(Chart(arm, time, nodes, legend, image))
+    height = 1.0 + 0.02 * max(len(history.names) for history in histories.values())
+    return ChartGrid(charts, min(max(height, 2.4), 4.5), min(len(charts), 2))
+
+
+def _read_history(run: RunResult, load: ShownLoad) -> _NodeHistory | None:
+    samples = [sample for _, sample in run.samples]
+    if any(sample.nodes if load == "tasks" else sample.loads.get(load) for sample in samples):
+        names = sorted({name for sample in samples for name in sample.nodes})
+        seconds = [at - START for at, _ in run.samples]
+        cells = np.array([[_read_cell(sample, name, load) for sample in samples] for name in names])
+        return _NodeHistory(names, seconds, cells, to_shown_seconds(seconds[-1]))
+    if load == "tasks" and run.heat:  # A result from a folder, or of an earlier version.
+        numbers = [str(row) for row in range(len(run.heat))]
+        return _NodeHistory(run.heat_nodes or numbers, run.at, np.array(run.heat), run.at[-1])
+    return None
+
+
+def _read_cell(sample: ArmSample, node: str, load: ShownLoad) -> float:
+    if node not in sample.nodes:
+        return _UNAVAILABLE
+    if load == "tasks":
+        return sample.nodes[node]
+    missing = _NO_SAMPLE if load == "usage" and sample.nodes[node] else 0.0
+    return _cap_share(sample.loads.get(load, {}).get(node, missing), load)
+
+
+def _cap_share(share: float, load: ShownLoad) -> float:
+    """Return the share to draw. Reservations are no overload, even above 100 %."""
+    return min(share, 1.0) if load == "reservation" else share
+
+
+def _create_scale(load: ShownLoad, cells: NDArray[np.float64]) -> tuple[int, list[ChartMark]]:
+    """Return the value with the darkest colour, and the legend."""
+    if load == "tasks":
+        full = max(1, int(cells.max()))
+        labels = {tasks / full: count_of(tasks, "task") for tasks in (0, full // 2, full)}
+    else:
+        full = 1
+        labels = {share: f"{100 * share:g} %" for share in (0, 0.25, 0.5, 0.75, 1)}
+    colours = {label: f"#{_to_blues(share).tobytes().hex()}" for share, label in labels.items()}
+    colours |= {label: colour for where, colour, label in _list_special_cells(cells, full) if where.any()}
+    return full, [ChartMark((), (), colour, label=label, width=8) for label, colour in colours.items()]
+
+
+def _list_special_cells(cells: NDArray[np.float64], full: int) -> list[tuple[NDArray[np.bool_], str, str]]:
+    """Return the cells outside the scale, with their colours and names."""
+    return [
+        (cells > full, OVERLOAD_COLOUR, "above 100 %"),
+        (cells == _UNAVAILABLE, OUTAGE_COLOUR, "node is unavailable"),
+        (cells == _NO_SAMPLE, FAINT, "no sample"),
+    ]
+
+
+def _to_blues(shares: ArrayLike) -> NDArray[np.uint8]:
+    levels = np.linspace(0, 1, len(_BLUES))
+    return np.stack([np.interp(np.asarray(shares), levels, channel) for channel in _BLUES.T], -1).astype(np.uint8)
