@@ -421,7 +421,7 @@ def read_table(
     unique = [name if name and name not in columns[:place] else f"{name} {place}" for place, name in enumerate(columns)]
     found = dict(zip(unique, cells, strict=True))
     table = TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
-    if start:
+    if start and len(rows[start - 1]) == len(unique):
         table.titles = dict(zip(unique, map(str.strip, rows[start - 1]), strict=True))
     return table
 

@@ -57,7 +57,7 @@ def complete_tasks(table: TextTable) -> bool:
         is_log = has_sizes and "arrival" in table
         if "job" in table and table.settings.join is None and not is_log:
             table.settings = table.settings._replace(join=False)
-    _refuse(table, questions)
+    _refuse(table, questions or _ask_time_unit(table))
     _describe_run_times(table, is_list=is_list)
     if "arrival" not in table:
         _fill(table, "arrival", "0", "all tasks arrive at 0")
@@ -209,6 +209,18 @@ def _ask_arrival(table: TextTable, taken: Sequence[str]) -> dict[str, str]:
             if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken:
                 return {f"arrival={name}": f"{name} may be the arrival (arrival==0: it is not)"}
     return {}
+
+
+def _ask_time_unit(table: TextTable) -> dict[str, str]:
+    """Ask for a unit if seconds would lose the later rows. One stray value, or a few, are only invalid rows."""
+    times = [column for column in ("arrival", "lifetime", "start", "end", "requested") if column in table.headers]
+    plain = [column for column in times if not table.units[column][0]]
+    arrivals = _read_numbers(table, "arrival") if "arrival" in plain else []
+    late = sum(arrival * api.SECOND > LONGEST for arrival in arrivals)
+    if not max(1, len(arrivals) / 10) < late < len(arrivals) - 1:
+        return {}
+    questions = {f"{column}={table.name_column(column)}:ms": f"{column} has no unit" for column in plain}
+    return questions | {next(iter(questions)): "the arrivals are too large for seconds (ms, us and ns are units)"}
 
 
 def _ask_memory_unit(table: TextTable) -> dict[str, str]:

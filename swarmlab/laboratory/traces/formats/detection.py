@@ -161,8 +161,9 @@ def _is_list(path: Path, start: str, formats: list[str]) -> bool:
 
     if formats == ["planetlab"]:
         # Its files have percentages, apart from a few invalid lines.
-        numbers = [int(word) for word in start.split() if word.isdecimal()]
-        return 10 * sum(number > 100 for number in numbers) > len(numbers)
+        numbers = [int(word) for word in read_text(path).split() if word.isdecimal()]
+        has_count = any(100 < number == len(numbers) - place for place, number in enumerate(numbers[:2], 1))
+        return has_count or 10 * sum(number > 100 for number in numbers) > len(numbers)
     if formats == [USAGE]:
         return has_run_times(start) and not has_usage_columns(start, "at")
     return not formats and not plain_name(path).endswith((".yml", ".yaml")) and is_list(start)

@@ -295,3 +295,21 @@ def test_a_log_may_begin_with_an_unusual_status(text: str) -> None:
 
 def test_a_log_keeps_its_gangs_with_any_name_for_run_times() -> None:
     assert open_trace(save("job,arrival,cpus,exec_time\na,0,1,5\na,0,2,5\nb,1,1,7")).job.tolist() == [0, 0, 1]
+
+
+def test_a_count_of_tasks_is_no_percentage() -> None:
+    assert tasks(save("25\n101\n" + "30\n" * 101)) == [(0, 30, 1)] * 101
+    for start in ("20\n", "101\n"):
+        assert open_trace(save(start + "30\n" * 20)).about["format"] == "planetlab"
+
+
+def test_arrivals_in_milliseconds_lose_no_rows() -> None:
+    text = "submit_time,duration,cpus\n0,3000,1\n1000,3000,1\n4000000000,3000,1"
+    assert len(open_trace(save(text))) == 2
+    source = advice(open_trace, save(text + "\n5000000000,3000,1"))
+    assert tasks(source) == [(at, 3, 1) for at in (0, 1, 4e6, 5e6)]
+
+
+def test_counts_above_numbered_columns_are_no_header() -> None:
+    name = save("# n m\n 2 38\n# job ptime rdate\n 1 30 0\n 2 1200 4")
+    assert tasks(f"csv:{name}?lifetime=2&arrival=3") == STREAM
