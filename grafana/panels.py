@@ -3,12 +3,13 @@
 In a query, `@` stands for the matcher of the selected cluster: `swarmlab_nodes{@,state="ready"}`.
 """
 
-import math
+import json
 import re
 from collections.abc import Mapping, Sequence
+from functools import reduce
 from typing import Any, Literal, TypeVar
 
-from grafana_foundation_sdk.builders import bargauge, heatmap, histogram, stat, statetimeline, table, timeseries
+from grafana_foundation_sdk.builders import bargauge, heatmap, stat, table, timeseries
 from grafana_foundation_sdk.builders.common import (
     ReduceDataOptions,
     StackingConfig,
@@ -24,9 +25,12 @@ from grafana_foundation_sdk.builders.dashboard import (
     DatasourceVariable,
     FieldColor,
     QueryVariable,
+    Row,
     ThresholdsConfig,
 )
 from grafana_foundation_sdk.builders.prometheus import Dataquery
+from grafana_foundation_sdk.cog.builder import Builder
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models.common import (
     BarGaugeDisplayMode,
     BigValueColorMode,
@@ -50,6 +54,7 @@ from grafana_foundation_sdk.models.dashboard import (
     DataTransformerConfig,
     DynamicConfigValue,
     FieldColorModeId,
+    Panel,
     SpecialValueMap,
     SpecialValueMatch,
     Threshold,
@@ -75,29 +80,25 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 Steps = Sequence[tuple[float | None, str]]
 PLAIN: Steps = ((None, "text"),)
 GOOD_AT_ZERO: Steps = ((None, "green"), (1, "red"))
-#: Colours of a node's load: grey if idle, shades of blue, and red above 100 %, as `overloaded_time` counts.
-_LOAD_STEPS: Steps = (
-    (None, "#d9d9d9"),
-    (0.01, "#c0e0f7"),
-    (0.2, "#8fc3e8"),
-    (0.4, "#5ba3d9"),
-    (0.6, "#3580c2"),
-    (0.8, "#1a5fa8"),
-    (math.nextafter(1, 2), "red"),
-)
+#: Width of a colour in a picture of nodes, as a share of a full node.
+BAND = 0.2
+#: Ends of that scale: a band for idle nodes, and one for overload. The shift keeps 0 and 100 % in the lower bands.
+_LOWEST, _HIGHEST = -BAND + 1e-6, 1 + BAND + 1e-6
 
 #: Most steps of a picture of arms. A stored run has more samples, so that each step has one.
 _COLUMNS = 100
+#: Shortest step of such a picture. It replaces that of the data source, by default 15 s.
+_STEP = "5s"
 _NO_COLOUR = ValueMappingResult(color="transparent")
 
-P = TypeVar(
-    "P", timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel, histogram.Panel, statetimeline.Panel
-)
+P = TypeVar("P", timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel)
 
 
 def query(expr: str, legend: str = "", *, instant: bool = False, as_table: bool = False) -> Dataquery:
-    """Return a query; `@` in `expr` becomes the matcher of the cluster, except in `@ end()`."""
-    dataquery = Dataquery().datasource(SOURCE).expr(re.sub(r"@(?! end)", SCOPE, expr)).legend_format(legend or "__auto")
+    """Return a query; `@` in `expr` becomes the matcher of the cluster, unless a word follows."""
+    dataquery = (
+        Dataquery().datasource(SOURCE).expr(re.sub(r"@(?! start| end)", SCOPE, expr)).legend_format(legend or "__auto")
+    )
     if as_table:
         dataquery = dataquery.format(PromQueryFormat.TABLE)
     return dataquery.instant() if instant else dataquery.range()
@@ -155,6 +156,7 @@ def steps_by_arm(
         .line_interpolation(LineInterpolation.STEP_AFTER)
         .show_points(VisibilityMode.NEVER)
         .max_data_points(_COLUMNS)
+        .interval(_STEP)
         .legend(_legend(LegendDisplayMode.LIST))
     )
 
@@ -234,53 +236,44 @@ def bars(
     )
 
 
-def node_heatmap(title: str, about: str, unit: str, expr: str, width: int = 12) -> heatmap.Panel:
+def node_picture(title: str, about: str, expr: str, full: str = "") -> heatmap.Panel:
     """Return a heat map of series with the label `hostname`: nodes from top to bottom, time from left to right.
 
-    Grafana reverses the colours by the theme. Both ends of this scheme differ clearly from both backgrounds.
-    It has no red, which stands for overload.
+    The values are shares of a node, unless the query `full` has the value of a full node. Grafana takes no limits of
+    colours from a query, so a further row then has both ends of the scale, in its first two steps.
     """
-    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Cool").steps(64).min(0)
+    # Grafana reverses the scheme in the light theme. Both of its ends differ from both backgrounds, and so from a gap.
+    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Plasma").steps(round(1 / BAND) + 2)
+    queries = [(expr, "{{hostname}}")]
+    about += " The first color is idle, and the last is overload. A node that is down has a gap."
+    if full:
+        step = "max_over_time(vector(time())[$__interval:$__interval]{})".format
+        highest = f"vector({_HIGHEST}) and {step('')} == {step(' @ start()')}"
+        lowest = f"vector({_LOWEST}) and {step('')} == {step(' @ start() offset -$__interval')}"
+        queries.append((f"({highest} or {lowest}) * clamp_min({full}, 1)", "(scale)"))
+        about += " The row (scale) is no node: it fixes the colors."
     return (
-        _panel(heatmap.Panel(), title, about, unit, [(expr, "{{hostname}}")], width, 9)
+        _panel(heatmap.Panel(), title, about, "short", queries, 12, 9)
         .calculate(False)
-        .color(colours)
-        .filter_values(heatmap.FilterValueRange().le(-1))  # By default, Grafana hides 0.
+        .color(colours if full else colours.min(_LOWEST).max(_HIGHEST))
+        .cell_gap(0)  # With 200 nodes, a row is hardly higher than the default gap.
+        .filter_values(heatmap.FilterValueRange().le(-1e9))  # By default, Grafana hides 0 and less.
         .rows_frame(heatmap.RowsHeatmapOptions().layout(HeatmapCellLayout.UNKNOWN))
         .y_axis(heatmap.YAxisConfig().reverse(True))
-        .cell_values(heatmap.CellValues().unit(unit))
+        .cell_values(heatmap.CellValues().unit("short" if full else "percentunit").decimals(0))
         .max_data_points(_COLUMNS)
-    )
-
-
-def node_loads(title: str, about: str, expr: str) -> statetimeline.Panel:
-    """Return a picture like `node_heatmap` of shares of a node. Grafana's heat maps have no thresholds for overload."""
-    return (
-        _panel(statetimeline.Panel(), title, about, "percentunit", [(expr, "{{hostname}}")], 12, 9)
-        .color_scheme(FieldColor().mode(FieldColorModeId.THRESHOLDS))
-        .thresholds(_thresholds(_LOAD_STEPS))
-        .decimals(0)
-        .fill_opacity(100)
-        .show_value(VisibilityMode.NEVER)
-        .legend(_legend(LegendDisplayMode.LIST))
-        .max_data_points(_COLUMNS)
+        .interval(_STEP)
     )
 
 
 def without_overload(reserved: str) -> str:
-    """Return reserved shares for `node_loads`. Reservations are no overload, even above 100 %."""
+    """Return reserved shares for `node_picture`. Reservations are no overload, even above 100 %."""
     return f"clamp_max({reserved}, 1)"
 
 
-def node_histogram(title: str, about: str, expr: str) -> histogram.Panel:
-    """Return a histogram: number of nodes by their number of tasks."""
-    return (
-        _panel(histogram.Panel(), title, about, "short", [(expr, "nodes")], 12, 7, instant=True)
-        .fill_opacity(40)
-        .combine(True)
-        .bucket_size(1)
-        .color_scheme(FieldColor().mode(FieldColorModeId.FIXED).fixed_color("blue"))
-    )
+def collapsed(title: str, *panels: Builder[Panel]) -> Row:
+    """Return a row whose panels send no queries until it is opened."""
+    return reduce(Row.with_panel, panels, Row(title))
 
 
 def repeated(panel: P, variable: str) -> P:
@@ -334,7 +327,7 @@ def matrix(
     }
     transformations = [DataTransformerConfig(id_val=name, options=options) for name, options in steps.items()]
     if sorts_columns:
-        transformations.insert(0, DataTransformerConfig(id_val="sortBy", options={"sort": [{"field": "column"}]}))
+        transformations.insert(0, _sort_by("column"))
     exprs = [cells] if isinstance(cells, str) else cells
     panel = _table(title, about, [f"max by (row, column) ({expr})" for expr in exprs], 24, *transformations).min_width(
         70
@@ -343,14 +336,18 @@ def matrix(
 
 
 def text_matrix(title: str, about: str, expr: str, heading: str) -> table.Panel:
-    """Return a table of the labels `cell`, by `row` and `column`. The values of the series give their order."""
+    """Return a table of the labels `cell`, by `row` and `column`. They are ordered by value, then by name."""
+    sorts = map(_sort_by, ("row", "column", "Value"))
     steps = {
-        "sortBy": {"sort": [{"field": "Value"}]},
         "groupingToMatrix": {"rowField": "row", "columnField": "column", "valueField": "cell", "emptyValue": "empty"},
         "organize": {"renameByName": {"row\\column": heading}},
     }
     transformations = (DataTransformerConfig(id_val=name, options=options) for name, options in steps.items())
-    return _table(title, about, [f"max by (row, column, cell) ({expr})"], 24, *transformations)
+    return _table(title, about, [f"max by (row, column, cell) ({expr})"], 24, *sorts, *transformations)
+
+
+def _sort_by(field: str) -> DataTransformerConfig:
+    return DataTransformerConfig(id_val="sortBy", options={"sort": [{"field": field}]})
 
 
 def _table(
@@ -382,7 +379,7 @@ def with_colours(panel: timeseries.Panel, colours: Mapping[str, str]) -> timeser
     return panel.color_scheme(FieldColor().mode(FieldColorModeId.SHADES).fixed_color("blue"))
 
 
-def value_texts(texts: Mapping[int, tuple[str, str]]) -> ValueMap:
+def value_texts(texts: Mapping[Any, tuple[str, str]]) -> ValueMap:
     """Return the mapping {value: (text, colour)}."""
     return ValueMap({str(value): ValueMappingResult(text, colour) for value, (text, colour) in texts.items()})
 
@@ -423,6 +420,12 @@ def label_variable(name: str, label: str, series: str, of: str) -> QueryVariable
 def ordered_variable(name: str, label: str, expr: str, of: str) -> QueryVariable:
     """Return a variable with the values of the only label of an expression, in the order of its result."""
     return _variable(name, label, f"query_result({expr})").regex(f'/{of}="(.*)"/').sort(VariableSort.DISABLED)
+
+
+def named_variable(name: str, label: str, expr: str) -> QueryVariable:
+    """Return a variable with the values of the label of its name, the least series first. It shows the label "name"."""
+    variable = ordered_variable(name, label, f"sort(min by ({name}, name) ({expr}))", name)
+    return variable.regex(f'/{name}="(?<value>[^"]*)", ?name="(?<text>[^"]*)"/')
 
 
 def with_all(variable: QueryVariable) -> QueryVariable:
@@ -487,16 +490,12 @@ def _thresholds(steps: Steps) -> ThresholdsConfig:
 
 def to_json(dashboard: Dashboard) -> dict[str, Any]:
     """Return the dashboard as JSON for Grafana."""
-    import json
-
-    from grafana_foundation_sdk.cog.encoder import JSONEncoder
-
     dashboard_json: dict[str, Any] = json.loads(JSONEncoder(sort_keys=True).encode(dashboard.build()))
     for entry in dashboard_json.get("annotations", {}).get("list", []):
         # The builder has no methods for these fields of the data source.
-        entry |= {
-            "titleFormat": entry["name"],
-            "textFormat": "{{text}}",
-            "step": "5s",
-        }
+        entry |= {"titleFormat": entry["name"], "textFormat": "{{text}}", "step": _STEP}
+    # The builder gives all rows the id 0, and other panels none.
+    panels = [panel for outer in dashboard_json["panels"] for panel in (outer, *outer.get("panels", ()))]
+    for place, panel in enumerate(panels, start=1):
+        panel["id"] = place
     return dashboard_json

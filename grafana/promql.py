@@ -68,7 +68,13 @@ def stored(name: str, matchers: str) -> str:
 
 def final(name: str, matchers: str) -> str:
     """Return the values at the end of a stored run; for a live cluster, at the end of the time range."""
-    return any_of(fresh(f'{name}{{{matchers},run="live"}}'), stored(name, matchers))
+    live = fresh(f'{name}{{{matchers},run="live"}}')
+    return live if 'run="live"' in matchers else any_of(live, stored(name, matchers))
+
+
+def peak(selector: str) -> str:
+    """Return the highest value of any of the series in the whole time range."""
+    return f"max(max_over_time({selector}[$__range] @ end()) >= 0)"
 
 
 def sampled(name: str, matchers: str, offset: str = "") -> str:

@@ -1,9 +1,9 @@
 """Panels of the arms of a comparison, for the dashboards "Compare placements" and "Shadow"."""
 
-from grafana_foundation_sdk.builders import heatmap, stat, statetimeline
+from grafana_foundation_sdk.builders import heatmap, stat
 from grafana_foundation_sdk.builders.dashboard import QueryVariable
-from panels import node_heatmap, node_loads, ordered_variable, repeated, sentences, with_all, without_overload
-from promql import ALWAYS, any_of, final, first_of, number_sentence, sampled, sentence, with_label
+from panels import BAND, named_variable, node_picture, ordered_variable, repeated, sentences, with_all, without_overload
+from promql import ALWAYS, any_of, final, first_of, number_sentence, peak, sampled, sentence, with_label
 
 #: Matchers of the selected arms, and of the arm of a repeated panel.
 CHOSEN, THIS = 'title=~"$arm"', "title=${arm:doublequote}"
@@ -21,10 +21,15 @@ def arm_variable(scope: str) -> QueryVariable:
 
 
 def load_variable(scope: str) -> QueryVariable:
-    """Return the variable `load`: the usage if there is any, and the reservation."""
-    usage = f'-group(last_over_time({_LOADS}{{{scope},load="usage"}}[$__range]))'
-    choices = any_of(with_label(usage, "load", "Usage"), with_label(ALWAYS, "load", "Reservation"))
-    return ordered_variable("load", "Load", f"sort({choices})", "load")
+    """Return the variable `load`: usage, reservation and tasks. A load that gives all nodes one colour comes last."""
+    choices = [with_label(with_label(ALWAYS, "load", "Tasks"), "name", "tasks")]
+    for rank, (load, name, limit) in enumerate([("Usage", "% used", "Inf"), ("Reservation", "% reserved", 1)], start=1):
+        samples = f'{_LOADS}{{{scope},load="{load.lower()}"}}[$__range]'
+        highest = f"clamp_max(max(max_over_time({samples})), {limit})"
+        differs = f"({highest} - min(min_over_time({samples})) >= bool {BAND}) + ({highest} > bool 1)"
+        ranked = f"{rank} - 3 * sgn({differs})"
+        choices.append(with_label(with_label(ranked, "load", load), "name", name))
+    return named_variable("load", "Load", any_of(*choices))
 
 
 def node_tasks(matchers: str, offset: str = "") -> str:
@@ -72,37 +77,20 @@ def empty_nodes(scope: str) -> stat.Panel:
 
 
 def placements(scope: str) -> heatmap.Panel:
-    """Return a heat map for each arm. They share a cell with the maximum, and with it one scale of colours."""
-    highest = f"max(max_over_time(swarmlab_arm_node_tasks{{{scope}}}[$__range] @ end()) >= 0)"
-    is_last_step = "vector(time()) >= max_over_time(vector(time())[$__interval:$__interval] @ end())"
-    # The further label puts this row first, and keeps it apart from a node of the same name.
-    most = with_label(with_label(f"{highest} and on () {is_last_step}", "hostname", "(max)"), "all", "arms")
-    return repeated(
-        node_heatmap(
-            "Tasks on each node: $arm",
-            "A row for each node, time from left to right. An empty node has the color of 0, and one that is down has "
-            "a gap. The single cell (max) has the highest value of all arms, so all heatmaps share one scale. "
-            "Of a larger cluster, a sample of 200 nodes is drawn.",
-            "suffix: tasks",
-            any_of(most, node_tasks(f"{scope},{THIS}")),
-        ),
-        "arm",
-    )
-
-
-def loads(scope: str) -> statetimeline.Panel:
-    """Return a picture of the variable `load` for each arm."""
+    """Return a picture of the variable `load` for each arm, all on one scale."""
 
     def shares(load: str) -> str:
         return "max by (hostname) (" + sampled(_LOADS, f'{scope},{THIS},load=~"(?i)$load",load="{load}"') + " >= 0)"
 
-    # A cluster in which no task reserves anything has no such series.
-    nothing = f"(0 * {node_tasks(f'{scope},{THIS}')} unless on () {sampled(_LOADS, scope)})"
-    is_reservation = f"({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Reservation')})"
-    expr = any_of(shares("usage"), without_overload(shares("reservation")), f"{nothing} and on () {is_reservation}")
-    about = (
-        "A row for each node, in percent of its CPU or its memory, whichever is fuller. Red is overload: utilization "
-        "above 100 %. A node that is down, or has no sample, has a gap."
-    )
-    panel = node_loads("$load on each node: $arm", about, f"{expr} and {node_tasks(f'{scope},{THIS}')}")
-    return repeated(panel.no_value("This arm has no such samples. Choose another load at the top."), "arm")
+    tasks = node_tasks(f"{scope},{THIS}")
+    if_tasks = f"and on () ({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Tasks')})"
+    if_reserved = if_tasks.replace("Tasks", "Reservation")
+    # A higher value would stretch the scale of its arm.
+    loads = any_of(f"clamp_max({shares('usage')}, {1 + BAND})", without_overload(shares("reservation")))
+    # While no task reserves anything, there is no such series.
+    expr = any_of(f"100 * {loads} and {tasks}", f"0 * {tasks} {if_reserved}", f"{tasks} {if_tasks}")
+    full = any_of(peak(f"swarmlab_arm_node_tasks{{{scope}}}") + f" {if_tasks}", "vector(100)")
+    exists = peak(f"swarmlab_arm_node_tasks{{{scope},{THIS}}}")
+    about = "A row for each of at most 200 nodes. Percentages are of CPU or memory, whichever is fuller, up to 120."
+    panel = node_picture("$arm: ${load:text} per node", about, expr, f"{full} and {exists}")
+    return repeated(panel.height(10), "arm")

@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from grafana_foundation_sdk.builders import statetimeline, timeseries
+from grafana_foundation_sdk.builders import heatmap, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
 from panels import (
     GOOD_AT_ZERO,
     lines,
-    node_loads,
+    node_picture,
     number,
     rows,
     sentences,
@@ -16,7 +16,7 @@ from panels import (
 )
 from promql import ALWAYS, IS_SCRAPED, Colour, any_of, first_of, fresh, or_zero, sentence
 
-from boards.status import NOT_ATTACHED, TARGETS, cluster_board
+from boards.status import NOT_ATTACHED, TARGETS, cluster_board, present
 
 _DAY = 86_400
 _NOT_MEASURED = "No task was measured in this time range."
@@ -48,16 +48,16 @@ def _network_troubles(causes: str, colour: Colour) -> str:
     return sentence(named, colour, "$1", "trouble")
 
 
-def _used(resource: str) -> statetimeline.Panel:
-    shares = f'max by (hostname) (swarmlab_node_used_ratio{{@,resource="{resource.lower()}"}})'
-    about = "Utilization of each node by its tasks. Red is overload: above 100 %."
-    return node_loads(f"Node {resource} utilization", about, shares).height(7).no_value(_NOT_MEASURED)
+def _used(resource: str) -> heatmap.Panel:
+    shares = present("swarmlab_node_used_ratio", f'@,resource="{resource.lower()}"')
+    about = "Utilization of each node by its tasks. Above 100 %, it is overloaded."
+    return node_picture(f"Node {resource} utilization", about, shares).no_value(_NOT_MEASURED)
 
 
-def _reserved(resource: str) -> statetimeline.Panel:
-    shares = f'max by (hostname) (swarmlab_node_allocated_ratio{{@,resource="{resource.lower()}"}})'
+def _reserved(resource: str) -> heatmap.Panel:
+    shares = present("swarmlab_node_allocated_ratio", f'@,resource="{resource.lower()}"')
     about = "The share of each node that its tasks reserve, on the same color scale as utilization."
-    return node_loads(f"Reserved {resource} of each node", about, without_overload(shares)).height(7)
+    return node_picture(f"Reserved {resource} of each node", about, without_overload(shares))
 
 
 def _used_by_service(resource: str, name: str, unit: str) -> timeseries.Panel:

@@ -4,13 +4,14 @@ from collections.abc import Mapping, Sequence
 
 from grafana_foundation_sdk.builders import stat, table, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable, Row
+from grafana_foundation_sdk.models.dashboard import VariableHide
 from panels import (
     annotation,
     board,
+    collapsed,
     label_variable,
     matrix,
-    node_histogram,
-    ordered_variable,
+    named_variable,
     repeated,
     sentences,
     setting,
@@ -42,7 +43,6 @@ from boards.arms import (
     empty_nodes,
     final_node_tasks,
     load_variable,
-    loads,
     node_tasks,
     placements,
 )
@@ -80,7 +80,7 @@ _DIFFERENCE = ("Difference", "Diff. from", "Diff. to")
 _VALUE = ("Candidate", "Cand. from", "Cand. to")
 _WRAPPED = setting("custom.cellOptions", {"type": "auto", "wrapText": True})
 #: Measures in per cent that a run without a verdict may draw.
-_SHARES = ("packing", "imbalance_cpu", "imbalance_memory", "broken_affinity", *OVERLOAD)
+_SHARES = ("packing", "imbalance_tasks", "imbalance_cpu", "imbalance_memory", "broken_affinity", *OVERLOAD)
 #: {measure that all arms have: its meaning}
 _MEASURES = {
     "imbalance_tasks": "0 is even",
@@ -94,59 +94,33 @@ _MEASURES = {
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [
-        label_variable("run", "Run", "swarmlab_arm_position", "run"),
-        arm_variable(RUN),
-        _judged_variable(),
-        load_variable(RUN),
-    ]
+    variables = [run_variable("swarmlab_arm_position"), arm_variable(RUN), _judged_variable(), load_variable(RUN)]
+    about = "Which strategy places better, and where are the tasks? It shows A/B tests, simulations and live clusters."
+    graphs = (
+        over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks.", "Imbalance").unit("percentunit"),
+        over_time("nodes_empty", "Ready nodes without a task.", "Empty nodes"),
+        over_time("waiting", "Tasks that wait for a node.", "Pending tasks"),
+        over_time("moves", "Tasks moved since the start of the run, or of the leader's term.", "Moves"),
+    )
     return (
-        board(
-            "compare",
-            "Compare placements",
-            "Which strategy places better, and where are the tasks? It shows A/B tests, simulations and live clusters.",
-            variables,
-            "",
-        )
+        board("compare", "Compare placements", about, variables, "")
         .annotation(annotation("Nodes that leave", _node_events(leave=True), "red"))
         .annotation(annotation("Nodes that join", _node_events(leave=False), "blue"))
         .with_panel(verdict(*_unjudged_sentences()))
-        .with_panel(results())
-        .with_panel(loads(RUN))
-        .with_row(Row("Task counts"))
-        .with_panel(placements(RUN))
-        .with_row(Row("Metrics"))
-        .with_panel(repeated(_judged_over_time(), "measure"))
-        .with_panel(notes())
-        .with_panel(empty_nodes(RUN))
-        .with_row(Row("Details"))
-        .with_panel(conditions())
-        .with_panel(scorecard(*_unjudged_cells()))
-        .with_panel(all_verdicts())
-        .with_row(Row("At the end"))
-        .with_panel(repeated(_services(), "arm").max_per_row(1).height(9))
-        .with_panel(
-            repeated(
-                node_histogram(
-                    "Nodes by their number of tasks: $arm",
-                    "How many nodes carry how many tasks. One narrow peak: even load. A peak at 0: empty nodes.",
-                    final_node_tasks(f"{RUN},{THIS}"),
-                ).no_value(ENDED),
-                "arm",
-            ).max_per_row(2)
-        )
-        .with_row(Row("Over time"))
-        .with_panel(
-            over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks: 0 is even.", "Imbalance").unit(
-                "percentunit"
-            )
-        )
-        .with_panel(over_time("nodes_empty", "Ready nodes without a task.", "Empty nodes"))
-        .with_panel(over_time("waiting", "Tasks that wait for a node.", "Pending tasks"))
-        .with_panel(over_time("moves", "Tasks moved since the start of the run, or of the leader's term.", "Moves"))
-        .with_row(Row("Other runs"))
         .with_panel(runs("compare"))
+        .with_panel(placements(RUN))
+        .with_row(Row("Run $run"))
+        .with_panel(results())
+        .with_panel(notes())
+        .with_row(collapsed("Metrics over time", repeated(_judged_over_time(), "measure"), *graphs))
+        .with_row(collapsed("Nodes at the end", empty_nodes(RUN), repeated(_services(), "arm").max_per_row(1)))
+        .with_row(collapsed("Details", conditions(), scorecard(*_unjudged_cells()), all_verdicts()))
     )
+
+
+def run_variable(series: str) -> QueryVariable:
+    """Return the variable `run`. It has no menu, which could not set the time range as the links of `runs` do."""
+    return label_variable("run", "Run", series, "run").hide(VariableHide.HIDE_VARIABLE)
 
 
 def _judged_variable() -> QueryVariable:
@@ -156,18 +130,13 @@ def _judged_variable() -> QueryVariable:
     judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes",verdict!="same"') + f" and on (measure) {sampled_measures}"
     same = stored(_MEASURE_POSITION, f'{RUN},judged="yes"') + f" and on (measure) {sampled_measures} != 0"
     others = f'last_over_time(swarmlab_arm_measure{{{RUN},measure!~"{"|".join(_MEASURES)}"}}[$__range])'
-    unjudged = unless_any(f"group by (measure) ({others})", stored(_INFO, RUN))
-    named = with_label(
-        first_of(f"({judged})", f"bottomk(1, {same})", unjudged, with_label(ALWAYS, "measure", "packing")),
-        "name",
-        "$1",
-        "measure",
-    )
+    headline = first_of(f"0 * swarmlab_arm_objective{{{RUN}}}", with_label(ALWAYS, "measure", "imbalance_tasks"))
+    unjudged = any_of(headline, unless_any(f"group by (measure) ({others})", stored(_INFO, RUN)))
+    named = with_label(first_of(f"({judged})", f"bottomk(1, {same})", unjudged), "name", "$1", "measure")
     named = _by_label(named, "name", "measure", {measure: metric_info(measure).text for measure in _SHARES})
     named = _by_label(named, "name", "description", {".*, the (.*)": "$1"})
     found = first_of(stored("swarmlab_experiment_chart_position", RUN), named)
-    variable = ordered_variable("measure", "Metric", f"sort(min by (measure, name) ({found}))", "measure")
-    return with_all(variable.regex('/measure="(?<value>[^"]*)", ?name="(?<text>[^"]*)"/'))
+    return with_all(named_variable("measure", "Metric", found))
 
 
 def _node_events(*, leave: bool) -> str:
@@ -216,34 +185,44 @@ def verdict(*unjudged: str) -> stat.Panel:
         sentence(
             ALWAYS,
             "yellow",
-            "No run at the end of this time range. Open the link that --grafana prints, or one under 'Other runs'.",
+            "No run at the end of this time range. Open the link that --grafana prints, or one under 'Runs'.",
         ),
     )
     return sentences(
         "Verdict",
         "The headline of 'swarmlab ab'. Red: worse, or a run failed. Yellow: inconclusive, or a trade-off. "
         "Blue: as good, within the thresholds, or several candidates. Green: better. "
-        "'All verdicts' below lists each candidate.",
+        "'Details' below lists each candidate.",
         f"topk(3, max by (text) {_to_values(headlines, colours)})",
         unless_any(first_of(*unjudged), stored(_INFO, RUN)),
         unless_any(live, _STORED_POSITIONS, stored(_INFO, RUN)),
         height=4,
         size=16,
-    )
+    ).span(18)
 
 
 def results() -> table.Panel:
     """Return the table of the report. Without one, it has the arms' measures at the end."""
-    ends = f"round({final('swarmlab_arm_measure', ARMS)}, 0.001)"
-    texts = f'count_values by (measure, title) ("cell", {ends})'
-    is_objective = f"{texts} and on (measure) {final('swarmlab_arm_objective', ARMS)}"
-    ordered = any_of(f"0 * ({is_objective})", texts)
+    shares = "packing|(imbalance|broken|overloaded|unserved|allocation)_.*"
+    percents = "100 * " + final("swarmlab_arm_measure", f'{RUN},measure=~"{shares}"')
+    ends = any_of(f"round({percents}, 0.1)", f"round({final('swarmlab_arm_measure', RUN)}, 0.001)")
+    texts = f'count_values by (measure, title) ("number", {ends} >= -Inf)'
+    units = _by_label(texts, "unit", "measure", {shares: " %"})
+    cells = f'label_join({units}, "cell", "", "number", "unit")'
+    # The arms have the order of their pictures, and their objectives come first.
+    cells = f"2 * {cells} * on (title) group_left () max by (title) {_POSITIONS}"
+    measures = any_of(f"swarmlab_arm_measure{{{RUN}}}", stored("swarmlab_arm_measure", RUN))
+    ranks = f"0 * group by (measure) (swarmlab_arm_objective{{{RUN}}}) or group by (measure) {measures}"
+    ordered = f"{cells} + on (measure) group_left () ({ranks})"
     unjudged = with_label(with_label(ordered, "row", "$1 at the end", "measure"), "column", "$1", "title")
+    names = {name: metric_info(name).text for name in (*_SHARES, *_MEASURES)} | {"nodes_empty": "empty node count"}
+    rows = value_texts({f"{name} at the end": (f"{text} at the end", "text") for name, text in names.items()})
     about = "Each arm's mean over all seeds, and a candidate's change from the baseline with its confidence interval."
     about += " With more than four arms, the changes are only in the scorecard."
     return (
         text_matrix("Results", about, first_of(stored("swarmlab_experiment_cell_position", RUN), unjudged), "Metric")
-        .height(11)
+        .height(9)
+        .override_by_name("Metric", [setting("mappings", [rows])])
         .override_by_field_type("string", [setting("noValue", " ")])
     )
 
@@ -433,7 +412,7 @@ def _judged_over_time() -> timeseries.Panel:
     shares = with_label(f"{values} and on () {is_share}", "suffix", ", in %")
     about = (
         "A judged metric at the first seed, beginning with those of the headline. Totals of a whole run are only in "
-        "the tables. Without a verdict: overload and custom metrics, or else packing."
+        "the tables. Without a verdict: the metric of the headline, overload and custom metrics."
     )
     panel = steps_by_arm("${measure:text}", about, first_of(shares, values), _STORED_POSITIONS, 0.01, None)
     panel = panel.axis_soft_min(0)
@@ -452,7 +431,7 @@ def runs(uid: str) -> table.Panel:
     cells += f" {'and' if uid == 'queues' else 'unless'} on (run) {with_jobs}"
     url = (
         f"/d/swarmlab-{uid}"
-        "?var-run=${__data.fields.Run:percentencode}"
+        "?${datasource:queryparam}&var-run=${__data.fields.Run:percentencode}"
         "&from=${__data.fields.From.numeric}&to=${__data.fields.To.numeric}"
     )
     return (
@@ -463,7 +442,10 @@ def runs(uid: str) -> table.Panel:
             "Run",
             list(ends),
         )
-        .no_value("No run is stored. Add --grafana to 'swarmlab ab' or 'swarmlab sim run'.")
+        .no_value("None yet. Add --grafana to 'swarmlab ab'.")
         .override_by_name("Run", [setting("links", [{"title": "Open this run", "url": url}])])
-        .override_by_regexp("From|To", [setting("unit", "dateTimeAsIso")])
+        .override_by_regexp("From|To", [setting("custom.hidden", value=True)])
+        .show_header(False)
+        .span(6)
+        .height(4)
     )

@@ -2,10 +2,10 @@
 
 from grafana_foundation_sdk.builders import bargauge, table, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable, Row
-from panels import bars, board, label_variable, matrix, ordered_variable, repeated, setting, with_all
+from panels import bars, board, collapsed, matrix, ordered_variable, repeated, setting, with_all
 from promql import any_of, sentence, stored, with_label
 
-from boards.arms import THIS, arm_variable, load_variable, loads, placements
+from boards.arms import THIS, arm_variable, load_variable, placements
 from boards.compare import (
     ARMS,
     JOB_SHARES,
@@ -15,6 +15,7 @@ from boards.compare import (
     notes,
     over_time,
     results,
+    run_variable,
     runs,
     scorecard,
     verdict,
@@ -24,43 +25,28 @@ from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [
-        label_variable("run", "Run", JOB_SHARES, "run"),
-        arm_variable(RUN),
-        _resource_variable(),
-        load_variable(RUN),
-    ]
+    variables = [run_variable(JOB_SHARES), arm_variable(RUN), _resource_variable(), load_variable(RUN)]
     about = "How long do jobs wait under each queue or strategy? It shows simulations of workloads with jobs."
     alone = sentence(
         stored(JOB_SHARES, ARMS), "blue", "$1 is the only arm. 'swarmlab ab' compares it with another queue.", "title"
     )
+    running = over_time("jobs_running", "Jobs that hold resources.", "Running jobs")
+    oldest = over_time("wait_seconds_oldest", "Age of the oldest job without a start.", "Longest open wait")
     return (
         board("queues", "Compare queues", about, variables, "")
         .with_panel(verdict(alone))
+        .with_panel(runs("queues"))
+        .with_panel(placements(RUN))
+        .with_row(Row("Run $run"))
         .with_panel(results())
         .with_panel(notes())
         .with_panel(
             over_time("wait_seconds_mean", "Of all jobs that have started until then.", "Mean wait so far").unit("s")
         )
         .with_panel(over_time("jobs_waiting", "Jobs that wait, also after a preemption.", "Queue length"))
-        .with_panel(conditions())
-        .with_panel(scorecard(_whole_run_cells()).height(8))
-        .with_row(Row("Waits"))
-        .with_panel(_wait_statistics())
-        .with_panel(repeated(_wait_distribution(), "arm"))
-        .with_row(Row("Over time"))
-        .with_panel(over_time("jobs_running", "Jobs that hold resources.", "Running jobs"))
-        .with_panel(
-            over_time(
-                "wait_seconds_oldest", "Time since the arrival of the oldest job without a start.", "Longest open wait"
-            ).unit("s")
-        )
-        .with_panel(repeated(_use(), "resource"))
-        .with_panel(loads(RUN))
-        .with_panel(placements(RUN))
-        .with_row(Row("All candidates and runs"))
-        .with_panel(all_verdicts())
-        .with_panel(runs("queues"))
+        .with_row(collapsed("Waits", _wait_statistics(), repeated(_wait_distribution(), "arm")))
+        .with_row(collapsed("Over time", running, oldest.unit("s"), repeated(_use(), "resource")))
+        .with_row(collapsed("Details", conditions(), scorecard(_whole_run_cells()).height(8), all_verdicts()))
     )
 
 

@@ -6,13 +6,12 @@ from panels import (
     annotation,
     label_variable,
     lines,
-    node_heatmap,
     number,
     with_all,
 )
 from promql import or_zero, with_label
 
-from boards.status import cluster_board, present
+from boards.status import cluster_board, task_picture
 
 
 def create_board() -> Dashboard:
@@ -133,12 +132,5 @@ def create_board() -> Dashboard:
                 empty="No service in this time range.",
             )
         )
-        .with_panel(
-            node_heatmap(
-                "Tasks on each node",
-                "A node has a gap while it is down, and then the color of 0 until tasks move to it.",
-                "short",
-                present("swarmlab_node_tasks"),
-            )
-        )
+        .with_panel(task_picture())
     )

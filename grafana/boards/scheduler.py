@@ -3,13 +3,14 @@
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
 from panels import (
     lines,
-    node_heatmap,
+    node_picture,
     number,
     sentences,
+    without_overload,
 )
 from promql import or_zero, sentence
 
-from boards.status import cluster_board, present
+from boards.status import cluster_board, present, task_picture
 
 _SHARES = ((None, "green"), (0.7, "yellow"), (0.9, "red"))
 
@@ -135,20 +136,12 @@ def create_board() -> Dashboard:
             )
         )
         .with_row(Row("Nodes"))
+        .with_panel(task_picture())
         .with_panel(
-            node_heatmap(
-                "Tasks on each node",
-                "A node has a gap while it is down. If it keeps the color of 0 after its return, use rebalancing.",
-                "short",
-                present("swarmlab_node_tasks"),
-            )
-        )
-        .with_panel(
-            node_heatmap(
+            node_picture(
                 "Reserved on each node",
-                "The larger of the shares of CPU and memory that tasks have reserved. A node that is down has a gap.",
-                "percentunit",
-                present("swarmlab_node_allocated_ratio"),
+                "The larger of the shares of CPU and memory that tasks have reserved.",
+                without_overload(present("swarmlab_node_allocated_ratio")),
             )
         )
         .with_panel(

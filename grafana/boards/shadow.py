@@ -11,7 +11,7 @@ from panels import (
 )
 from promql import IS_SCRAPED, sentence
 
-from boards.arms import arm_variable, empty_nodes, load_variable, loads, placements
+from boards.arms import arm_variable, empty_nodes, load_variable, placements
 from boards.status import cluster_board
 
 _LIVE = '@,run="live"'
@@ -37,6 +37,7 @@ def create_board() -> Dashboard:
                 "This cluster has no shadow strategy. 'swarmlab shadow set spread' starts one.",
             ),
         )
+        .with_panel(placements(_LIVE))
         .with_panel(
             number(
                 "Imbalance now",
@@ -74,8 +75,6 @@ def create_board() -> Dashboard:
             ).text_mode(BigValueTextMode.VALUE_AND_NAME)
         )
         .with_panel(empty_nodes(_LIVE))
-        .with_panel(placements(_LIVE))
-        .with_panel(loads(_LIVE))
         .with_row(Row("Over time"))
         .with_panel(
             with_means(

@@ -2,9 +2,10 @@
 
 from collections.abc import Sequence
 
+from grafana_foundation_sdk.builders import heatmap
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable
-from panels import CLUSTER_TAG, board, ordered_variable, sentences, window_variable
-from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence, sentence, unless_any
+from panels import CLUSTER_TAG, board, node_picture, ordered_variable, sentences, window_variable
+from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence, peak, sentence, unless_any
 
 _UP = 'up{job="swarmlab",@}'
 TARGETS = fresh(_UP)
@@ -47,9 +48,15 @@ def cluster_board(
     return board(uid, title, about, [clusters, *variables, window_variable()], CLUSTER_TAG).with_panel(status)
 
 
-def present(name: str) -> str:
+def present(name: str, matchers: str = "@") -> str:
     """Return a series of each node, with gaps while the node is down."""
-    return f"max by (hostname) ({name}{{@}} unless on (node) swarmlab_node_down{{@}} == 1)"
+    return f"max by (hostname) ({name}{{{matchers}}} unless on (node) swarmlab_node_down{{@}} == 1)"
+
+
+def task_picture() -> heatmap.Panel:
+    """Return the picture of the tasks on each node."""
+    about = "A node that rejoins stays idle until tasks start on it, or rebalancing moves some there."
+    return node_picture("Tasks on each node", about, present("swarmlab_node_tasks"), peak("swarmlab_node_tasks{@}"))
 
 
 def _status(attached: str, kubernetes: str, note: str) -> list[str]:

@@ -10,7 +10,6 @@ BOARDS = {path.stem: json.loads(path.read_text()) for path in sorted((GRAFANA / 
 
 
 def panels(board: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yield all panels except the headings of rows."""
+    """Yield all panels, also those of collapsed rows, except the headings of rows."""
     for panel in board["panels"]:
-        if panel["type"] != "row":
-            yield panel
+        yield from panel.get("panels", [panel])

@@ -28,6 +28,8 @@ from swarmlab.studies.bench import polling
 
 #: Endings of the titles of the panels that need measured tasks.
 _MEASURED = (" utilization", " usage")
+#: The seconds to which Grafana rounds a step.
+_STEPS = (1, 2, 5, 10, 15, 20, 30, 60, 120, 300, 600, 900, 1200, 1800, 3600, 7200, 10800, 21600, 43200, 86400)
 needs_prometheus = pytest.mark.skipif(
     shutil.which("prometheus") is None or shutil.which("promtool") is None,
     reason="needs Prometheus (Debian: apt-get install prometheus)",
@@ -143,16 +145,18 @@ class OpenBoard:
         for panel in panels(self.board):
             over = panel.get("repeat")
             for local in [{over: value} for value in self.options[over] or [""]] if over else [{}]:
-                title = panel["title"].replace(f"${{{over}:text}}", self._texts.get(local.get(over, ""), ""))
+                title = panel["title"]
+                for variable, value in (self._values | local).items():
+                    title = title.replace(f"${{{variable}:text}}", self._texts.get(value, ""))
                 self.panels[Template(title).safe_substitute(self._values | local)] = panel, local
 
     @classmethod
-    def of_link(cls, server: Prometheus, link: str) -> "OpenBoard":
+    def of_link(cls, server: Prometheus, link: str, **chosen: str) -> "OpenBoard":
         """Open the link that a command has printed."""
         parts = urllib.parse.urlsplit(link)
         [name] = [name for name, board in BOARDS.items() if parts.path == f"/d/{board['uid']}"]
         fields = dict(urllib.parse.parse_qsl(parts.query))
-        return cls(server, name, int(fields["from"]) / 1000, int(fields["to"]) / 1000, run=fields["var-run"])
+        return cls(server, name, int(fields["from"]) / 1000, int(fields["to"]) / 1000, run=fields["var-run"], **chosen)
 
     def _resolve(self, variable: dict[str, Any], chosen: str | None) -> None:
         name = variable["name"]
@@ -191,8 +195,13 @@ class OpenBoard:
 
         return re.sub(r"\$\{(\w+):doublequote\}|\$([a-z_]\w*)", value, expr)
 
-    def _query(self, target: Mapping[str, Any], local: Mapping[str, str], points: float) -> list[ShownSeries]:
-        step = max(self._server.interval, math.ceil((self._end - self._start) / points))
+    def step(self, panel: Mapping[str, Any]) -> int:
+        """Return the seconds between the values of a panel."""
+        wanted = (self._end - self._start) / panel.get("maxDataPoints", 700)
+        rounded = min(_STEPS, key=lambda step: abs(step - wanted))
+        return max(rounded, int(panel.get("interval", "0").removesuffix("s")) or self._server.interval)
+
+    def _query(self, target: Mapping[str, Any], local: Mapping[str, str], step: int) -> list[ShownSeries]:
         expr = self._filled(target["expr"], local, step)
         if target.get("instant"):
             result = self._server.ask("query", query=expr, time=self._end)["result"]
@@ -212,11 +221,36 @@ class OpenBoard:
 
     def _queries(self, title: str) -> list[list[ShownSeries]]:
         panel, local = self.panels[title]
-        return [self._query(target, local, panel.get("maxDataPoints", 700)) for target in panel["targets"]]
+        return [self._query(target, local, self.step(panel)) for target in panel["targets"]]
 
     def series(self, title: str) -> list[ShownSeries]:
-        """Return what a panel shows."""
-        return [series for found in self._queries(title) for series in found]
+        """Return what a panel shows, without the scale of a picture."""
+        queries = self._queries(title)
+        is_picture = self.panels[title][0]["type"] == "heatmap"
+        return queries[0] if is_picture else [series for found in queries for series in found]
+
+    def picture(self, arm: str) -> str:
+        """Return the title of the first panel of an arm."""
+        return next(title for title, (_, local) in self.panels.items() if local == {"arm": arm})
+
+    def last_column(self, title: str) -> dict[str, float]:
+        """Return {node: value} at the right edge of a picture."""
+        step = self.step(self.panels[title][0])
+        edge = self._end // step * step
+        return {row.legend: row.values[edge] for row in self.series(title) if edge in row.values}
+
+    def scale(self, title: str) -> tuple[float, float]:
+        """Return the values at the ends of a picture's colours."""
+        colours = self.panels[title][0]["options"]["color"]
+        values = [value for found in self._queries(title) for row in found for value in row.values.values()]
+        return colours.get("min", min(values)), colours.get("max", max(values))
+
+    def bands(self, title: str) -> list[int]:
+        """Return the sorted positions of the colours in the last column of a picture."""
+        count = self.panels[title][0]["options"]["color"]["steps"]
+        low, high = self.scale(title)
+        shares = [(value - low) / (high - low) for value in self.last_column(title).values()]
+        return sorted(min(count - 1, math.floor(count * share)) for share in shares)
 
     def empty_panels(self) -> set[str]:
         """Return the titles of the panels with a query that has no value, except those that need measured tasks."""
@@ -242,7 +276,7 @@ class OpenBoard:
 
     def annotations(self, name: str) -> list[ShownSeries]:
         [mark] = [mark for mark in self.board["annotations"]["list"] if mark["name"] == name]
-        return self._query(mark, {}, 100)
+        return self._query(mark, {}, self.step({"maxDataPoints": 100}))
 
     def last(self, title: str) -> dict[str, float]:
         """Return {legend: last value} of a panel."""

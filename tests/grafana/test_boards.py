@@ -75,14 +75,6 @@ def test_no_legend_has_figures_of_one_seed_beside_those_of_the_verdict(name: str
     assert not any(legend["calcs"] for legend in legends)
 
 
-def test_a_node_that_is_exactly_full_is_not_red() -> None:
-    loads = [panel for board in BOARDS.values() for panel in panels(board) if panel["type"] == "state-timeline"]
-    assert loads
-    for panel in loads:
-        red = panel["fieldConfig"]["defaults"]["thresholds"]["steps"][-1]
-        assert (red["color"], 1 < red["value"] < 1 + 1e-12) == ("red", True)
-
-
 def known(name: str) -> Series | None:
     """Return the catalogue's series with that name."""
     if name in CATALOGUE:
@@ -117,6 +109,7 @@ def test_a_board_of_a_cluster_adds_no_other_cluster(name: str) -> None:
     [variable] = [one for one in BOARDS[name]["templating"]["list"] if one["name"] == "cluster"]
     assert not variable.get("multi")
     assert not variable.get("includeAll")
+    assert "[10y]" not in json.dumps(BOARDS[name]), "some servers limit the range of a query"
     for panel in panels(BOARDS[name]):
         for target in panel["targets"]:
             for selector in re.findall(r"\b(?:swarmlab_\w+|process_\w+|up(?=\{))(?:\{[^}]*\})?", target["expr"]):
@@ -132,11 +125,15 @@ def test_no_query_has_more_than_2000_characters(name: str) -> None:
     assert max(map(len, queries)) <= 2000
 
 
-def test_four_placements_in_a_row_follow_the_table() -> None:
-    assert [(panel["title"], panel.get("maxPerRow")) for panel in panels(BOARDS["compare"])][:5] == [
-        ("Verdict", None),
-        ("Results", None),
-        ("$load on each node: $arm", 4),
-        ("Tasks on each node: $arm", 4),
-        ("${measure:text}", 4),
-    ]
+@pytest.mark.parametrize("name", ["compare", "queues", "shadow"])
+def test_one_picture_of_four_arms_is_directly_under_the_first_panel(name: str) -> None:
+    first, *others = panels(BOARDS[name])
+    [picture] = [panel for panel in others if panel["type"] == "heatmap"]
+    assert (picture["gridPos"]["y"], picture["maxPerRow"]) == (first["gridPos"]["h"], 4)
+
+
+@pytest.mark.parametrize("name", ["compare", "queues"])
+def test_opening_four_arms_sends_at_most_40_queries(name: str) -> None:
+    board, copies = BOARDS[name], {None: 1, "arm": 4}
+    queries = sum(len(panel.get("targets", ())) * copies[panel.get("repeat")] for panel in board["panels"])
+    assert queries + len(board["templating"]["list"]) + len(board["annotations"].get("list", ())) <= 40

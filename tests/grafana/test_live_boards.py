@@ -116,7 +116,7 @@ def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_gre
             assert compare.options["arm"] == [own, shadow]
             nodes = {node: cells["web"] for node, cells in compare.cells(f"Services on each node: {own}").items()}
             assert nodes == live.running("web") == dict.fromkeys(("w1", "w2", "w3", "w4"), 2)
-            assert compare.last(f"Tasks on each node: {shadow}")["w4"] == 0
+            assert compare.last(f"{shadow}: tasks per node")["w4"] == 0
             assert "w4" in shadows.last(f"Empty nodes: {shadow}")
             assert list(compare.last("Verdict")) == [f"{own} spreads the tasks most evenly at the end."]
             [listed] = live.json("shadow ls")
@@ -196,7 +196,7 @@ def test_two_clusters_with_the_same_strategy_stay_apart(tmp_path: Path) -> None:
             assert compare.empty_panels() == set()
             assert sorted(OpenBoard(server, "cluster", start).options["cluster"]) == sorted(tasks)
             for name, count in tasks.items():
-                assert compare.last(f"Tasks on each node: spread (live {name})")["w1"] == count / 2
+                assert compare.last(f"spread (live {name}): tasks per node")["w1"] == count / 2
                 home = OpenBoard(server, "cluster", start, cluster=name)
                 assert (home.number("Leading managers"), home.number("Running tasks")) == (1, count)
                 assert OpenBoard(server, "scheduler", start, cluster=name).last("Tasks on each node")["w1"] == count / 2
@@ -306,6 +306,38 @@ def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
 
         def the_shadow_wins() -> None:
             wanted = f"binpack (shadow {live.cluster}) has the best idle at the end."
-            assert [*OpenBoard(server, "compare", start).last("Verdict")] == [wanted]
+            board = OpenBoard(server, "compare", start)
+            assert [*board.last("Verdict")] == [wanted]
+            assert board.options["measure"][0] == "idle"
+            assert [row for row, cells in board.cells("Results").items() if 0 in cells.values()] == ["idle at the end"]
 
         eventually(the_shadow_wins)
+
+
+@pytest.mark.slow
+def test_the_first_screen_has_the_placements_of_a_cluster_and_its_shadows(tmp_path: Path) -> None:
+    with (
+        local_cluster("--shadow", "random", "--shadow", "binpack") as live,
+        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+    ):
+        live.type("service create --wait --name web --replicas 9 any")
+
+        def all_arms_are_shown() -> None:
+            board = OpenBoard(server, "compare", time.time() - 1800)
+            arms = board.options["arm"]
+            own, random, binpack = (board.last_column(board.picture(arm)) for arm in arms)
+            assert own == live.running("web")
+            assert (sum(random.values()), sorted(binpack.values())) == (9, [0, 0, 0, 9])
+            for arm, column in zip(arms[1:], (random, binpack), strict=True):
+                services = board.cells(f"Services on each node: {arm}")
+                assert column == {node: cells.get("web", 0) for node, cells in services.items()}
+            cells = {
+                one.last: (one.labels["column"], one.labels["cell"])
+                for one in board.series("Results")
+                if one.labels["row"] == "imbalance_tasks at the end"
+            }
+            first, _, last = (cells[rank] for rank in sorted(cells))
+            assert (first, last) == ((arms[0], "19.2 %"), (arms[2], "173.2 %"))
+            assert board.options["measure"][0] == "imbalance_tasks"
+
+        eventually(all_arms_are_shown)

@@ -93,13 +93,7 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
             judged = "" if effect["counts"] else ", does not count"
             assert verdict_of(board, "Scorecard", cells) == effect["verdict"] + judged
         assert f"is {rows['packing']['Candidate']:.3g} % instead of" in comparison["summary"]
-        spread, binpack = (board.series(f"Tasks on each node: {arm}") for arm in board.options["arm"])
-        assert [row.legend for row in binpack] == ["(max)", *(f"node-{number}" for number in range(1, 6))]
-        # One scale: both pictures have the highest value of all.
-        assert spread[0].values == binpack[0].values
-        assert len(spread[0].values) == 1
         assert board.last("packing density").keys() == {"spread (baseline), in %", "binpack, in %"}
-        assert max(spread[0].values.values()) >= max(max(row.values.values()) for row in spread[1:] + binpack[1:])
 
 
 @needs_prometheus
@@ -121,11 +115,9 @@ def test_a_scenario_shows_the_node_that_stays_empty(
         assert sentence.startswith(verdict)
         assert list(board.last(f"Empty nodes: {spread}")) == ["1 at the end:", "w4", "0.5 on average"]
         assert "none at the end" in board.last("Empty nodes: rebalance")
-        rows = {row.legend: row for row in board.series(f"Tasks on each node: {spread}")}
+        rows = {row.legend: row for row in board.series(board.picture(spread))}
         assert rows["w4"].last == 0
         away = sorted(rows["w1"].values.keys() - rows["w4"].values.keys())
-        [load] = [row for row in board.series(f"Reservation on each node: {spread}") if row.legend == "w4"]
-        assert load.values.keys().isdisjoint(away)
         [left] = board.annotations("Nodes that leave")
         assert (left.labels["text"], list(left.values)) == ("w4", away[:1])
         [came] = board.annotations("Nodes that join")
@@ -228,12 +220,12 @@ def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
     assert json.loads(Path("json").read_text())["plan"]["setting"]["workload"] == file
     [stored] = RUNS.iterdir()
     assert stored.name.startswith("日本語-")
-    stored.write_text(stored.read_text().replace('"w4"', '"(max)"'))
+    stored.write_text(stored.read_text().replace('"w4"', '"(scale)"'))
     with compose_prometheus(tmp_path) as server:
         board = OpenBoard.of_link(server, link)
         assert r"on caf\udce9.yml;" in next(iter(board.last("How it was judged")))
-        rows = board.series("Tasks on each node: spread (baseline)")
-    assert [row.last for row in rows if row.legend == "(max)"] == [4, 0]
+        rows = board.series(board.picture("spread (baseline)"))
+    assert [row.last for row in rows if row.legend == "(scale)"] == [0]
 
 
 @needs_prometheus
@@ -243,7 +235,9 @@ def test_a_run_of_months_has_no_gaps_and_does_not_reach_the_present(tmp_path: Pa
     assert int(link.rpartition("=")[2]) < 1000 * 1_767_312_000  # 2026-01-02
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
-        assert {len(row.values) for row in board.series("Tasks on each node: spread")[1:]} <= {99, 100}
+        start, end = (int(at) // 86_400_000 for at in re.findall(r"=(\d{13})", link))
+        days = end - start
+        assert {len(row.values) for row in board.series(board.picture("spread"))} <= {days - 1, days, days + 1}
         assert "placed of the whole run" in board.cells("Scorecard")
 
 
@@ -292,7 +286,7 @@ def test_an_arm_of_an_earlier_version_has_numbered_nodes(tmp_path: Path, monkeyp
     assert "binpack have numbers in place of names: it runs an earlier version" in result.err
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, re.findall(r"http://\S+", result.out)[0])
-        assert "node-004" in board.last("Tasks on each node: binpack")
+        assert "node-004" in board.last(board.picture("binpack"))
 
 
 @needs_prometheus
@@ -358,9 +352,8 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
     link = store(*AB, "--candidate", "binpack", "--workload", workload, *flags)
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
-        assert board.options["load"] == ["Usage", "Reservation"]
-        assert sorted(board.last("Usage on each node: binpack").values()) == [0, 1.5]
-        assert sorted(board.colours("Usage on each node: binpack").values()) == ["#d9d9d9", "red"]
+        assert board.options["load"] == ["Usage", "Reservation", "Tasks"]
+        assert board.bands("binpack: % used per node") == [0, 6]
         assert board.options["measure"] == ["cold"], "a total has no graph"
         assert board.last("cold")["binpack"] == -2
         assert [one.labels["cell"][0] for one in board.series("Results") if "whole" in one.labels["row"]] == ["7", "7"]
@@ -383,8 +376,8 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
         server.wait_for("swarmlab_node_used_ratio", time=end)
         home = OpenBoard(server, "cluster", end - 600, end)
         assert (home.number("Node CPU utilization"), home.number("Service CPU usage")) == (1.25, 5)
-        assert [*home.colours("Node CPU utilization").values()] == ["red"]
-        assert [*home.colours("Reserved CPU of each node").values()] == ["#1a5fa8"]
+        assert home.bands("Node CPU utilization") == [6]
+        assert home.bands("Reserved CPU of each node") == [5], "a full node is not overloaded"
 
 
 @needs_prometheus

@@ -1,0 +1,97 @@
+"""The first picture behind a printed link ends with the placement that `sim run` reports."""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from board_reader import OpenBoard, Prometheus, compose_prometheus, needs_prometheus
+from command_line import run_command
+
+pytestmark = [needs_prometheus, pytest.mark.slow]
+STACK = "services: {web: {image: web, deploy: {replicas: 7}}, api: {image: api, deploy: {replicas: 3}}}"
+MANIFEST = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 7
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: web, resources: {requests: {cpu: 10m}}}]}
+"""
+SERVICES = "services:count=3,replicas=3,cpu=1"
+
+
+class Case(NamedTuple):
+    workload: str
+    nodes: int
+    #: What a task adds to the value of its node. One CPU is 12.5 %.
+    weight: float
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        return "-q", "--workload", self.workload, "--cluster", f"{self.nodes}x8cpu/512GiB"
+
+
+CASES = {
+    "batch": Case(SERVICES, 6, 12.5),
+    "arrivals": Case("poisson:rate=0.02/s,tasks=20,cpu=1,lifetime=10h", 6, 12.5),
+    "failures": Case(f"{SERVICES} | failures:mtbf=20m,mttr=2m,span=20m", 5, 12.5),
+    "stack": Case("stack.yml", 4, 1),
+    "manifests": Case("manifest.yml", 4, 1),
+    "usage": Case(f"{SERVICES} | usage:cpu=1.02,daily=0,bursts=0,span=1h", 4, 12.75),
+    "hundred": Case("services:count=4,replicas=30,cpu=1", 100, 12.5),
+}
+
+
+class Stored(NamedTuple):
+    folder: Path
+    server: Prometheus
+    #: {case: its link}
+    links: dict[str, str]
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stored]:
+    folder, links = tmp_path_factory.mktemp("pictures"), {}
+    (folder / "stack.yml").write_text(STACK)
+    (folder / "manifest.yml").write_text(MANIFEST)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(folder)
+        patch.setenv("XDG_DATA_HOME", str(folder))
+        for name, case in CASES.items():
+            arms = "--baseline=spread", "--candidate=binpack", "--seeds=2", "--jobs=1"
+            result = run_command(["ab", *arms, *case.flags, "--report-only", "--grafana", f"--export-label=run={name}"])
+            assert result.code == 0, result.err
+            [links[name]] = re.findall(r"http://\S+", result.out)
+        with compose_prometheus(folder) as server:
+            yield Stored(folder, server, links)
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_the_last_column_is_the_final_placement(stored: Stored, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(stored.folder)
+    case = CASES[name]
+    # The default step of a data source.
+    board = OpenBoard.of_link(stored.server._replace(interval=15), stored.links[name])
+    for arm in board.options["arm"]:
+        words = ["sim", "run", *case.flags, "--strategy", arm.split()[0], "--seed=1", "--placement", "-o", "json"]
+        services = json.loads(run_command(words).out)["tasks"]
+        tasks = sum(map(Counter, services.values()), Counter())
+        title = board.picture(arm)
+        column = board.last_column(title)
+        busy = {node: value for node, value in column.items() if value}
+        assert busy
+        assert busy == pytest.approx({node: count * case.weight for node, count in tasks.items()})
+        assert len(board.series(title)) == case.nodes
+        bands = board.bands(title)
+        assert bands.count(0) == len(column) - len(busy)
+        assert bands.count(6) == sum(value > 100 for value in busy.values())
+    spread, binpack = map(board.picture, board.options["arm"])
+    assert board.scale(spread) == board.scale(binpack)
+    assert board.bands(spread) != board.bands(binpack)
