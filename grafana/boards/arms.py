@@ -21,7 +21,7 @@ def arm_variable(scope: str) -> QueryVariable:
 
 
 def load_variable(scope: str) -> QueryVariable:
-    """Return the variable `load`: usage, reservation and tasks. A load that gives all nodes one colour comes last."""
+    """Return the variable `load`: usage, reservation and tasks. A load that hardly varies comes last."""
     choices = [with_label(with_label(ALWAYS, "load", "Tasks"), "name", "tasks")]
     for rank, (load, name, limit) in enumerate([("Usage", "% used", "Inf"), ("Reservation", "% reserved", 1)], start=1):
         samples = f'{_LOADS}{{{scope},load="{load.lower()}"}}[$__range]'

@@ -196,7 +196,7 @@ def verdict(*unjudged: str) -> stat.Panel:
         f"topk(3, max by (text) {_to_values(headlines, colours)})",
         unless_any(first_of(*unjudged), stored(_INFO, RUN)),
         unless_any(live, _STORED_POSITIONS, stored(_INFO, RUN)),
-        height=4,
+        height=5,
         size=16,
     ).span(18)
 
@@ -429,6 +429,7 @@ def runs(uid: str) -> table.Panel:
     }
     cells = any_of(*(with_label(f"1000 * max by (run) ({expr})", "column", name) for name, expr in ends.items()))
     cells += f" {'and' if uid == 'queues' else 'unless'} on (run) {with_jobs}"
+    # It opens in a new tab, so that the arms and the load of this run do not stay selected.
     url = (
         f"/d/swarmlab-{uid}"
         "?${datasource:queryparam}&var-run=${__data.fields.Run:percentencode}"
@@ -443,9 +444,9 @@ def runs(uid: str) -> table.Panel:
             list(ends),
         )
         .no_value("None yet. Add --grafana to 'swarmlab ab'.")
-        .override_by_name("Run", [setting("links", [{"title": "Open this run", "url": url}])])
+        .override_by_name("Run", [setting("links", [{"title": "Open this run", "url": url, "targetBlank": True}])])
         .override_by_regexp("From|To", [setting("custom.hidden", value=True)])
         .show_header(False)
         .span(6)
-        .height(4)
+        .height(5)
     )
