@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
+from itertools import dropwhile
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -44,8 +45,11 @@ def distinguishes_nodes(arms: Mapping[str, RunResult], load: ShownLoad) -> bool:
         return True
     shares: list[float] = []
     for run in arms.values():
+        ended: dict[str, float] = {}  # As in the exported series, a load that ends becomes 0.
         for _, sample in run.samples:
-            shares += sample.loads.get(load, {}).values()
+            present = sample.loads.get(load, {})
+            shares += {**ended, **present}.values()
+            ended = dict.fromkeys(present, 0.0)
     highest = _cap_share(max(shares, default=0), load)
     return highest > 1 or highest - min(shares, default=0) >= _VISIBLE_SHARE
 
@@ -76,10 +80,12 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
 
 
 def _read_history(run: RunResult, load: ShownLoad) -> _NodeHistory | None:
-    samples = [sample for _, sample in run.samples]
+    # The nodes of a scenario join after its first sample, which is no outage.
+    timed = dict(dropwhile(lambda pair: not pair[1].nodes, run.samples))
+    samples = timed.values()
     if any(sample.nodes if load == "tasks" else sample.loads.get(load) for sample in samples):
         names = sorted({name for sample in samples for name in sample.nodes})
-        seconds = [at - START for at, _ in run.samples]
+        seconds = [at - START for at in timed]
         cells = np.array([[_read_cell(sample, name, load) for sample in samples] for name in names])
         return _NodeHistory(names, seconds, cells, to_shown_seconds(seconds[-1]))
     if load == "tasks" and run.heat:  # A result from a folder, or of an earlier version.

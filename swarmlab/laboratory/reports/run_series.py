@@ -28,7 +28,7 @@ _MARGIN_SHARE, _LEAST_MARGIN = 0.05, 30
 _SHORTEST_RANGE = 120
 #: Seconds for which a sample is sure to be shown: Prometheus looks back five minutes.
 _LOOKBACK = 240
-#: Most repetitions of a final state: more than a dashboard has columns.
+#: Repetitions of a final state in a whole range: more than a dashboard has columns.
 _REPEATS = 240
 
 
@@ -141,4 +141,5 @@ class RunSeries:
         if end - last <= _LOOKBACK:
             return ()
         step = max(self._shown_seconds // _REPEATS, _LOOKBACK)
+        step = min(step, _DAY)  # That is the step of the dashboards for ranges of up to 700 days.
         return range(end, math.ceil(last), -step)[::-1]

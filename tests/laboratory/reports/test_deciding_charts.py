@@ -80,6 +80,13 @@ def test_the_final_state_of_a_batch_fills_the_picture_with_its_outages(load, col
     assert legend & {FULL, IDLE, FAINT, OUTAGE_COLOUR, OVERLOAD_COLOUR} == set(colours)
 
 
+def test_the_start_of_a_cluster_is_no_outage_but_the_loss_of_all_nodes_is():
+    arms = {"arm": a_sampled_result({0: a_sample({}), 5: a_sample({"w": 1}, usage={"w": 1}), 60: a_sample({})})}
+    [chart] = placement_charts(arms, "usage").charts
+    assert to_colours(chart.image[0, [0, -1]]) == [FULL, OUTAGE_COLOUR]
+    assert _placements(arms, 1)[0].startswith("<h2>Utilization")
+
+
 def test_arms_of_different_lengths_share_the_time_axis():
     arms = {str(end): a_sampled_result({0: a_sample({"w": 0}), end: a_sample({"w": 2})}) for end in (120, 1200)}
     short, long = placement_charts(arms, "tasks").charts

@@ -31,7 +31,7 @@ def read_series(run: RunSeries, label: str) -> dict[float, float]:
 
 
 @pytest.mark.parametrize(
-    ("seconds", "step"), [(5, 15), (119.5, 15), (301, 15), (9001, 120), (86_399, 900), (9_000_001, 86_400)]
+    ("seconds", "step"), [(5, 15), (119.5, 15), (301, 15), (9001, 120), (86_399, 900), (30_000_001, 86_400)]
 )
 def test_each_arm_keeps_its_final_state_until_the_last_column(seconds: float, step: int) -> None:
     run = a_run(
@@ -44,7 +44,7 @@ def test_each_arm_keeps_its_final_state_until_the_last_column(seconds: float, st
     columns = range(start // step * step, end + 1, step)
     for node, tasks, times in ("early", 3, columns[1:]), ("late", 7, columns[-2:]):
         series = read_series(run, node)
-        assert len(series) < 250
+        assert len(series) < 400
         assert end - 300 < max(series) <= end
         for time in times:
             latest = max(at for at in series if at <= time)
