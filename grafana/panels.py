@@ -231,6 +231,7 @@ def bars(
         .thresholds(_thresholds(steps))
         .min(0)
         .display_mode(BarGaugeDisplayMode.BASIC)
+        .text(VizTextDisplayOptions().title_size(14).value_size(16))
         .orientation(VizOrientation.HORIZONTAL)
         .reduce_options(ReduceDataOptions().calcs(["lastNotNull"]))
     )

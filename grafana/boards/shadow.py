@@ -42,12 +42,12 @@ def create_board() -> Dashboard:
             number(
                 "Imbalance now",
                 "Variation of the number of tasks on nodes; 0 is even. Each shadow has a simulated cluster of its own.",
-                "short",
+                "percentunit",
                 f"max by (title) ({_IMBALANCE})",
                 legend="{{title}}",
                 width=12,
             )
-            .decimals(2)
+            .decimals(1)
             .wide_layout(False)
             .text(VizTextDisplayOptions().title_size(14))
         )
@@ -82,7 +82,7 @@ def create_board() -> Dashboard:
                     "Imbalance: live and shadow",
                     "Variation of the number of tasks on nodes, in the live cluster and in that of each shadow.",
                     f"max by (title) ({_IMBALANCE})",
-                )
+                ).unit("percentunit")
             )
         )
         .with_panel(

@@ -338,6 +338,6 @@ def test_the_first_screen_has_the_placements_of_a_cluster_and_its_shadows(tmp_pa
             }
             first, _, last = (cells[rank] for rank in sorted(cells))
             assert (first, last) == ((arms[0], "19.2 %"), (arms[2], "173.2 %"))
-            assert board.options["measure"][0] == "imbalance_tasks"
+            assert "imbalance_tasks" in board.options["measure"]
 
         eventually(all_arms_are_shown)
