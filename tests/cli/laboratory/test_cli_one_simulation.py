@@ -77,7 +77,7 @@ def test_a_run_far_beyond_its_planned_end_has_few_samples_and_a_steady_progress(
     Path("jobs.csv").write_text("job,arrival,lifetime,cpus\n" + "".join(f"{job},0,600,1\n" for job in range(10)))
     run, shares = Run(workload="jobs.csv", cluster="1x1cpu/8GiB", strategy="spread", queue="fcfs", samples=True), []
     assert SAMPLES <= len(simulation.simulate(run, progress=shares.append).samples) <= 2 * SAMPLES + 1
-    assert list(dict.fromkeys(shares)) == [started / 10 for started in range(1, 11)]
+    assert list(dict.fromkeys(shares)) == [*(started / 10 for started in range(1, 10)), 0.995, 1.0]
 
 
 def test_both_flags_play_a_scenario_alike():
