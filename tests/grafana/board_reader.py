@@ -98,13 +98,6 @@ def compose_prometheus(folder: Path, *ports: int) -> Iterator[Prometheus]:
         process.wait(PATIENCE_SECONDS)
 
 
-def copy_of_the_clone(folder: Path) -> Path:
-    """Copy the Compose file and the configuration of Prometheus into the folder, and return that."""
-    shutil.copy(GRAFANA.parent / COMPOSE_FILE, folder)
-    shutil.copytree(GRAFANA / "prometheus", folder / "grafana" / "prometheus")
-    return folder
-
-
 def eventually(check: Callable[[], None]) -> None:
     """Repeat a check until it passes: Prometheus follows a cluster after its next scrape."""
     ignored = (AssertionError, KeyError, ValueError)

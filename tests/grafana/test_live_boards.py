@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from board_files import BOARDS, panels
-from board_reader import OpenBoard, Prometheus, compose_prometheus, copy_of_the_clone, eventually, needs_prometheus
+from board_reader import OpenBoard, Prometheus, compose_prometheus, eventually, needs_prometheus
 from command_line import SWARMLAB, run_command
 from free_ports import free_port
 from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
@@ -90,7 +90,7 @@ def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_gre
     start = time.time() - 30
     with (
         local_cluster("--strategy", "rebalance", "--shadow", "spread") as live,
-        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+        compose_prometheus(tmp_path, live.port) as server,
     ):
         own, shadow = f"rebalance (live {live.cluster})", f"spread (shadow {live.cluster})"
         live.type("rebalance set min-age=0s cooldown=0s stable=1s")
@@ -147,7 +147,7 @@ def test_a_cluster_that_ends_while_prometheus_is_down_is_not_green(tmp_path: Pat
     start = time.time() - 30
     with (
         local_cluster("--shadow", "random", "--shadow", "binpack", workers=1) as live,
-        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+        compose_prometheus(tmp_path, live.port) as server,
     ):
 
         def the_arms_have_one_order() -> None:
@@ -185,7 +185,7 @@ def test_two_clusters_with_the_same_strategy_stay_apart(tmp_path: Path) -> None:
     with (
         local_cluster(workers=2) as one,
         local_cluster(workers=2) as other,
-        compose_prometheus(copy_of_the_clone(tmp_path), one.port, other.port) as server,
+        compose_prometheus(tmp_path, one.port, other.port) as server,
     ):
         tasks = {one.cluster: 2, other.cluster: 6}
         for live in (one, other):
@@ -256,7 +256,7 @@ def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> 
         docker = swarm.type("docker-env").partition("=")[2].strip()
         with (
             started(sys.executable, "-c", ATTACH, docker, workers=3) as attached,
-            compose_prometheus(copy_of_the_clone(tmp_path), attached.port) as server,
+            compose_prometheus(tmp_path, attached.port) as server,
         ):
             server.wait_for('swarmlab_arm_position{arm="binpack"}')
             swarm.type("service create --wait --name web --replicas 3 any")
@@ -283,7 +283,7 @@ def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> 
 
 
 def test_without_a_cluster_the_boards_name_the_remedy(tmp_path: Path) -> None:
-    with compose_prometheus(copy_of_the_clone(tmp_path), free_port()) as server:
+    with compose_prometheus(tmp_path, free_port()) as server:
         for name in OF_A_CLUSTER:
             board = OpenBoard(server, name, time.time() - 1800)
             assert set(board.colours("Status").values()) == {"red"}
@@ -300,7 +300,7 @@ def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
     start = time.time()
     with (
         local_cluster("--plugin", str(tmp_path / "idle.py"), "--shadow", "binpack") as live,
-        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+        compose_prometheus(tmp_path, live.port) as server,
     ):
         live.type("service create --wait --name web --replicas 4 --reserve-cpu 1 nginx")
 
@@ -318,7 +318,7 @@ def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
 def test_the_first_screen_has_the_placements_of_a_cluster_and_its_shadows(tmp_path: Path) -> None:
     with (
         local_cluster("--shadow", "random", "--shadow", "binpack") as live,
-        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+        compose_prometheus(tmp_path, live.port) as server,
     ):
         live.type("service create --wait --name web --replicas 9 any")
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import pytest
 from board_files import BOARDS, GRAFANA
-from board_reader import OpenBoard, Prometheus, compose_prometheus, copy_of_the_clone, eventually, needs_prometheus
+from board_reader import OpenBoard, Prometheus, compose_prometheus, eventually, needs_prometheus
 from command_line import SWARMLAB, run_command
 from free_ports import free_port
 from waiting import PATIENCE_SECONDS, wait_until
@@ -95,7 +95,7 @@ def create_events(control: Path) -> None:
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScrapedFleet]:
-    folder = copy_of_the_clone(tmp_path_factory.mktemp("prometheus"))
+    folder = tmp_path_factory.mktemp("prometheus")
     (folder / "broken.py").write_text(BROKEN)
     control = Path(f"/tmp/sl-{os.getpid()}.sock") if len(str(folder)) > 80 else folder / "c.sock"
     metrics = free_port()

@@ -72,14 +72,14 @@ def the_dashboards_show_hints_and_a_lost_api_server(plane: KubernetesPlane) -> N
         return
     sys.path.append(str(Path(__file__).parents[1] / "grafana"))
     from board_files import BOARDS
-    from board_reader import OpenBoard, compose_prometheus, copy_of_the_clone, eventually
+    from board_reader import OpenBoard, compose_prometheus, eventually
 
     create_cluster(plane)
     start, port = time.time() - 30, free_port()
     with (
         tempfile.TemporaryDirectory() as folder,
         AttachProcess(plane, f"--metrics=127.0.0.1:{port}", "--shadow=binpack"),
-        compose_prometheus(copy_of_the_clone(Path(folder)), port) as server,
+        compose_prometheus(Path(folder), port) as server,
     ):
         server.wait_for('swarmlab_arm_position{arm="binpack"}')  # Rates need a scrape before their growth.
         plane.create(deployment("web", 4, gated=True), deployment("lab", 2, schedulerName="swarmlab"))
