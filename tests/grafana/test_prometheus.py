@@ -138,8 +138,8 @@ def test_every_panel_and_alert_has_data(fleet: ScrapedFleet) -> None:
         live, _ = compare.options["arm"]
         nodes = compare.cells(f"Services on each node: {live}")
         assert sum(cells.get("web", 0) for cells in nodes.values()) == 8
-        shown = [row.last for row in compare.series(f"Nodes by their number of tasks: {live}")]
-        assert sorted(shown) == sorted(cells["all tasks"] for cells in nodes.values())
+        shown = OpenBoard(server, "compare", fleet.since, load="Tasks").last_column(f"{live}: tasks per node")
+        assert shown == {node: cells["all tasks"] for node, cells in nodes.items()}
         assert (home.number("Leading managers"), home.number("Tolerated manager failures")) == (1, 0)
 
     eventually(counts_once)
