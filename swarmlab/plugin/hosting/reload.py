@@ -25,7 +25,7 @@ _IN_USE = re.compile("Address (already )?in use|Resource temporarily unavailable
 
 @runtime_checkable
 class ReloadingLoader(Protocol):
-    """A `PluginLoader` that keeps all code until it is told to release it."""
+    """A `PluginLoader` that keeps all code until its caller releases it."""
 
     def begin_trial(self) -> None:
         """Load files in a temporary process from now on. Code that is already loaded stays where it is."""

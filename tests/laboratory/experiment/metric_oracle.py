@@ -28,7 +28,7 @@ class Attempt:
     node: str = ""
     placed: float = NEVER
     started: float = NEVER
-    #: When it was told to stop, and when it ceased to wait or to hold its resources.
+    #: When its stop was requested, and when it ceased to wait or to hold its resources.
     unwanted: float = NEVER
     gone: float = NEVER
     has_failed: bool = False
