@@ -63,9 +63,9 @@ def complete_tasks(table: TextTable) -> bool:
         _fill(table, "arrival", "0", "all tasks arrive at 0")
     if lacks_cpus and is_list:
         _fill(table, "cpus", "1", "each task takes one CPU")
-    elif lacks_cpus and "lifetime" in table:
-        unless = "" if has_sizes or has_jobs(table) else " without a queue or --plugin speed"
-        table.remark(f"no column cpus, so tasks reserve none{unless}; ?cpus==1 gives each one CPU")
+    elif lacks_cpus and "lifetime" in table and not all(table.peek("service")):
+        also = "" if has_sizes or has_jobs(table) else ", or use a queue or --plugin speed"
+        table.remark(f"no column cpus, so the tasks reserve no CPU; to give each task one CPU, add ?cpus==1{also}")
     return is_list
 
 
