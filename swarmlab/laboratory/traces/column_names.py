@@ -1,7 +1,7 @@
 """Finds the columns of users' tables by their usual names, or by names and numbers that the user gives."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
@@ -306,6 +306,12 @@ def _parse_column(name: str, text: str) -> ChosenColumn:
 
 def _units(name: str) -> Mapping[str, object]:
     return _UNITS.get(name, {})
+
+
+def find_upper_bound(header: str, headers: Iterable[str]) -> str:
+    """Return the header that ends in `max` where this one ends in `min`, which then is no unit; or nothing."""
+    stem, count = re.subn("min$", "", squeeze(header))
+    return next((other for other in headers if count and squeeze(other) == f"{stem}max"), "")
 
 
 def squeeze(header: str) -> str:

@@ -85,6 +85,8 @@ class TextTable:
         self.headers = dict(zip(columns, headers or columns, strict=True))
         #: The same, in the spelling of the file.
         self.titles = self.headers
+        #: If not, the headers are the cells of the first row.
+        self.has_header = True
         self._used: set[str] = set()
         self._columns = dict(columns)
         #: Columns whose cells are already stripped.
@@ -124,7 +126,7 @@ class TextTable:
     def name_column(self, column: str) -> str:
         """Return what a setting calls a column of the file: its header, otherwise its number."""
         words = re.sub(r"[^a-z0-9%]+", "_", self.headers[column]).strip("_")
-        return words if words[:1].isalpha() else str(list(self.headers).index(column) + 1)
+        return words if self.has_header and words[:1].isalpha() else str(list(self.headers).index(column) + 1)
 
     def to_source(self, *settings: str) -> str:
         """Return the file with the user's settings and these, quoted for a shell."""
@@ -324,7 +326,8 @@ class TextTable:
             raise api.InvalidSpec(
                 f"{self.path}: no valid row, {len(left_out.rows)} skipped; the first: {left_out.rows[0]}"
             )
-        if (unused := list(self.unused_columns.values())) and not self.is_public:
+        unused = list(self.unused_columns.values() if self.has_header else map(self.name_column, self.unused_columns))
+        if unused and not self.is_public:
             left_out.note(
                 f"{self.path}: columns not used: {', '.join(unused[:30])}{', ...' if len(unused) > 30 else ''}"
             )
@@ -421,6 +424,7 @@ def read_table(
     unique = [name if name and name not in columns[:place] else f"{name} {place}" for place, name in enumerate(columns)]
     found = dict(zip(unique, cells, strict=True))
     table = TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
+    table.has_header = start > 0
     if start and len(rows[start - 1]) == len(unique):
         table.titles = dict(zip(unique, map(str.strip, rows[start - 1]), strict=True))
     return table

@@ -2,10 +2,18 @@
 
 import re
 from collections.abc import Sequence
+from itertools import compress
 
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, is_endless
-from swarmlab.laboratory.traces.column_names import LENGTHS, MACHINE_NAMES, TASK_NAMES, ColumnNames, squeeze
+from swarmlab.laboratory.traces.column_names import (
+    LENGTHS,
+    MACHINE_NAMES,
+    TASK_NAMES,
+    ColumnNames,
+    find_upper_bound,
+    squeeze,
+)
 from swarmlab.laboratory.traces.job_columns import has_jobs
 from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.table_layout import NUMERIC
@@ -19,12 +27,19 @@ TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesam
 _TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
 #: Headers, without signs between their words, of columns that number the rows.
 ROW_ID = re.compile(r"(task|job|cloudlet|process|p|node|vm|machine|host)?(id|no|nr|number|index)|task|unnamed0")
-#: Parts of headers that may be those of run times, the likeliest first, and of arrivals.
-_RUN_TIMES = ("durat|burst|exec|runt|proc.*time|length|instr|cycle", "work|comput|mips|flop", "size|time")
+#: Parts of headers that are likely to be those of run times, and that may be.
+_RUN_TIMES = "durat|burst|exec|runt|proc.*time|length|instr|cycle|wcet"
+_WORK = f"{_RUN_TIMES}|cost|work|comput|mips|flop"
+#: Parts of headers that are those of neither run times nor speeds.
+_OTHER_MEANING = re.compile(
+    "deadline|priorit|period|weight|slack|wait|turnaround|response|price|energy|memory|bandwidth|network|worker"
+    "|executor|input|output|(^|[^a-z])(id|due|duedate|ddl|type|class|file|filesize|batch|ram|bw)($|[^a-z])"
+)
 _ARRIVAL = re.compile(r"arriv|submi|releas|creat|generat|timestamp|^(at|t|time|date|datetime)$")
 _CPUS, _SPEEDS = "cpu|core|proc", "mips|speed|rate|hz|flop|capacity"
 _MACHINE_COLUMNS = {"gpu": "gpu", "memory": "mem|ram", "count": "^(n|num)_?(node|machine|vm|host|server)"}
 _CPU_DEMAND = re.compile("(cpu|core)s?(required|needed)")
+_NO_MATRIX = "a task has one run time, so a matrix with one for each machine or stage cannot be simulated"
 #: A first number that is at least this, and counts the others, is no coincidence.
 _LEAST_COUNT = 10
 
@@ -44,6 +59,7 @@ def complete_tasks(table: TextTable) -> bool:
     if questions and not is_list and max(_read_numbers(table, "memory")) < 1:
         table.remark(f"the memory has no unit and is below one byte, so it is 0; name one, as in ?{min(questions)}")
         questions = {}
+    questions |= _ask_bounds(table)
     if is_list:
         _leave_out_totals(table)
         questions = _ask_run_time(table, has_sizes=has_sizes) | questions
@@ -59,6 +75,7 @@ def complete_tasks(table: TextTable) -> bool:
             table.settings = table.settings._replace(join=False)
     _refuse(table, questions or _ask_time_unit(table))
     _describe_run_times(table, is_list=is_list)
+    _describe_time_units(table)
     if "arrival" not in table:
         _fill(table, "arrival", "0", "all tasks arrive at 0")
     if lacks_cpus and is_list:
@@ -75,13 +92,14 @@ def complete_machines(table: TextTable) -> bool:
     is_list = not {"name", "cpus", "memory"}.issubset(columns)
     questions = _ask_memory_unit(table)
     if "cpus" not in table and "speed" not in table:
-        guess = _guess_column(table, (_SPEEDS, _CPUS))
+        guess, choices = _propose_column(table, f"{_SPEEDS}|{_CPUS}")
         column = "cpus" if re.search(_CPUS, guess) and not re.search(_SPEEDS, guess) else "speed"
-        questions[f"{column}={guess}"] = "no column cpus or speed"
+        questions[f"{column}={guess}"] = f"no column cpus or speed{choices}"
         questions |= _ask_machine_columns(table)
-    _refuse(table, questions)
     if is_list:
         _leave_out_totals(table)
+        questions |= _ask_machine_names(table)
+    _refuse(table, questions)
     if "name" not in table:
         table.remark("no column name, so the machines are numbered")
     if "cpus" not in table:
@@ -132,16 +150,16 @@ def _refuse(table: TextTable, questions: dict[str, str]) -> None:
     """Raise InvalidSpec if there is any {likely setting: why it is needed}."""
     if questions:
         seen = ", ".join(table.titles.values())[:200]
+        step = "Check this mapping and use it"
         if any(setting.endswith("=COLUMN") for setting in questions):
             seen += ". COLUMN is a header, or a position from 1; map other columns, such as arrival or cpus, likewise"
+            step = "Complete this mapping"
         if all(map(NUMERIC.fullmatch, table.headers.values())) and not table.settings.is_cluster:
             seen += f". If each cell is a task, write csv:{table.path}?lifetime=* in quotes"
         if re.fullmatch("[0-9]+,[0-9]+", ",".join(table.headers.values())):
             seen += ". If each line is one number with a decimal comma, add only ?decimal=comma"
-        raise api.InvalidSpec(
-            f"{table.path}: {'; '.join(questions.values())}; seen: {seen}. "
-            f"Check this mapping and use it: {table.to_source(*questions)}"
-        )
+        reasons = "; ".join(questions.values())
+        raise api.InvalidSpec(f"{table.path}: {reasons}; seen: {seen}. {step}: {table.to_source(*questions)}")
 
 
 def _read_numbers(table: TextTable, column: str) -> list[float]:
@@ -164,18 +182,45 @@ def _find_spare_columns(table: TextTable) -> list[str]:
     ]
 
 
-def _guess_column(table: TextTable, patterns: Sequence[str]) -> str:
-    """Return the first spare column whose header has one of the patterns, or the only unsorted one, or "COLUMN"."""
-    spare = _find_spare_columns(table)
-    spare = [column for column in spare if not _ARRIVAL.search(squeeze(column))] or spare
-    for pattern in patterns:
-        for column in spare:
-            if re.search(pattern, column):
-                return table.name_column(column)
-    if len(spare) > 1:
-        # Numbers of rows and arrivals ascend.
-        spare = [column for column in spare if (numbers := _read_numbers(table, column)) != sorted(numbers)]
-    return table.name_column(spare[0]) if len(spare) == 1 else "COLUMN"
+def _find_candidates(table: TextTable) -> list[str]:
+    """Return the spare columns that may have run times or speeds."""
+    row_numbers = [[str(first + row) for row in range(len(table))] for first in (0, 1)]
+    return [
+        column
+        for column in _find_spare_columns(table)
+        if not _OTHER_MEANING.search(column)
+        and (column in ("t", "time") or not _ARRIVAL.search(squeeze(column)))
+        and not (table.name_column(column) == "1" and table.peek(column) in row_numbers)
+    ]
+
+
+def _propose_column(table: TextTable, pattern: str) -> tuple[str, str]:
+    """Return the only candidate, or the only one with the pattern, or "COLUMN"; and a text that lists the choices."""
+    names = [table.name_column(column) for column in _find_candidates(table)]
+    likely = [name for name in names if re.search(pattern, name)]
+    names = list(dict.fromkeys(likely + names))
+    choices = f", unless it is one of the columns {', '.join(names[:20])}" if len(names) > 1 else ""
+    return names[0] if len(likely or names) == 1 else "COLUMN", choices
+
+
+def _find_series(table: TextTable, column: str) -> list[str]:
+    """Return the other spare columns whose names differ only in a number, as p_1 does from p_0."""
+    name = table.name_column(column)
+    if name.isdecimal():
+        return []
+    pattern = re.sub("[0-9]+", "[0-9]+", name)
+    others = map(table.name_column, _find_spare_columns(table))
+    return [other for other in others if other != name and re.fullmatch(pattern, other)]
+
+
+def _ask_bounds(table: TextTable) -> dict[str, str]:
+    questions = {}
+    for column in ("arrival", "lifetime"):
+        header = table.headers.get(column, "")
+        upper = find_upper_bound(header, table.headers.values())
+        if upper and column not in table.settings.columns:
+            questions[f"{column}=COLUMN"] = f"the {column} may be {header} or {upper}"
+    return questions
 
 
 def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
@@ -186,7 +231,10 @@ def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
             return {}
         if rates := [column for column in spare if re.search("per(bit|byte)", squeeze(column))]:
             return {"lifetime=COLUMN": f"no column has run times: add one with the product of {rates[0]} and the size"}
-        return {f"lifetime={_guess_column(table, _RUN_TIMES)}": "no column has run times (lifetime==inf: endless)"}
+        guess, choices = _propose_column(table, _WORK)
+        if any(_find_series(table, column) for column in _find_candidates(table)[:1]):
+            choices += f"; {_NO_MATRIX}"
+        return {f"lifetime={guess}": f"no column has run times (lifetime==inf: endless){choices}"}
     if "lifetime" not in table.headers:
         return {}
     name = table.name_column("lifetime")
@@ -202,13 +250,16 @@ def _ask_run_time(table: TextTable, *, has_sizes: bool) -> dict[str, str]:
 
 
 def _ask_arrival(table: TextTable, taken: Sequence[str]) -> dict[str, str]:
-    if "arrival" not in table:
-        for name in map(table.name_column, _find_spare_columns(table)):
-            if "interarriv" in squeeze(name):
-                return {"arrival==0": f"{name} is not read: add a column arrival with its running sum, or start at 0"}
-            if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken:
-                return {f"arrival={name}": f"{name} may be the arrival (arrival==0: it is not)"}
-    return {}
+    if "arrival" in table:
+        return {}
+    spare = map(table.name_column, _find_spare_columns(table))
+    names = [name for name in spare if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken]
+    if not names:
+        return {}
+    name = names[0] if len(names) == 1 else "COLUMN"
+    if "interarriv" in squeeze(name):
+        return {"arrival==0": f"{name} is not read: add a column arrival with its running sum, or start at 0"}
+    return {f"arrival={name}": f"{' or '.join(names)} may be the arrival (arrival==0: it is not)"}
 
 
 def _ask_time_unit(table: TextTable) -> dict[str, str]:
@@ -230,7 +281,8 @@ def _ask_memory_unit(table: TextTable) -> dict[str, str]:
     if not 0 < largest < LEAST_BYTES:
         return {}
     name = table.name_column("memory")
-    return {f"memory={name}:{_guess_memory_unit(table, 'memory')}": f"the memory has no unit (ignore={name}: skip it)"}
+    unit = _guess_memory_unit(table, "memory")
+    return {f"memory={name}:{unit}": f"the memory has no unit, and {unit} is a guess (ignore={name}: skip it)"}
 
 
 def _guess_memory_unit(table: TextTable, column: str) -> str:
@@ -248,15 +300,38 @@ def _ask_machine_columns(table: TextTable) -> dict[str, str]:
     return questions
 
 
+def _ask_machine_names(table: TextTable) -> dict[str, str]:
+    """Ask before rows are lost because their names repeat."""
+    names = list(compress(table.peek("name"), table.good))
+    if "name" not in table.headers or "name" in table.settings.columns or len(set(names)) == len(names):
+        return {}
+    name = table.name_column("name")
+    return {f"ignore={name}": f"{name} repeats, so it cannot name each row (name={name}: skip the repeats)"}
+
+
+def _describe_time_units(table: TextTable) -> None:
+    """Say which columns of other programs are read as seconds."""
+    names = {}
+    for column in ("arrival", "lifetime"):
+        header = squeeze(table.headers.get(column, column))
+        if header not in (column, *LENGTHS) and not table.units[column][0] and _read_numbers(table, column):
+            names[column] = table.name_column(column)
+    if names:
+        example = "&".join(f"{column}={name}:ms" for column, name in names.items())
+        table.remark(f"times without a unit are read as seconds; for milliseconds, write ?{example}")
+
+
 def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
     """Say which tasks never end, and what a length means."""
     if "lifetime" not in table:
         if "end" not in table and (is_list or _find_spare_columns(table)):
-            guess = _guess_column(table, _RUN_TIMES)
-            is_likely = re.search(_RUN_TIMES[0], guess) and "service" not in table
+            guess, choices = _propose_column(table, _WORK)
+            is_likely = re.search(_RUN_TIMES, guess + choices) and "service" not in table
             report = table.left_out.doubt if is_likely else table.left_out.note
             report(f"{table.path}: no column has run times, so no task ends; add ?lifetime={guess} or ?lifetime==inf")
         return
+    if "lifetime" in table.headers and (others := ",".join(_find_series(table, "lifetime"))):
+        table.left_out.doubt(f"{table.path}: {_NO_MATRIX}; to use only one column, add &ignore={others}")
     header = table.headers.get("lifetime", "lifetime")
     if squeeze(header) in LENGTHS and not table.units["lifetime"][0]:
         text = f"{header} is read as seconds; --plugin speed divides it by the speed of the machine"

@@ -13,6 +13,7 @@ from swarmlab.laboratory.traces.column_names import (
     ChosenColumn,
     ColumnNames,
     TableSettings,
+    find_upper_bound,
     squeeze,
 )
 from swarmlab.laboratory.traces.local_notation import rewrite_cells
@@ -100,15 +101,16 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
         keys=_KEYS,
         layout=layout,
     )
-    table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
-    # Numbers are for tables without a header, so there are no names to report.
-    table.is_public = names.by_number
+    for column, header in table.headers.items():
+        is_bound = find_upper_bound(header, table.headers.values())
+        table.units[column] = names.unit(column, "" if is_bound else header)
+    table.is_public = False
     if layout:
         _refuse_second_table(table)
         if layout.title_lines:
             table.remark(f"the table begins in line {layout.title_lines + 1}; the lines above it are not read")
     if only:
-        table.remark(f"each number is read as {'a run time in seconds' if name == TASK_FILE else 'a speed'}")
+        table.remark(f"each number is read as {'a run time' if name == TASK_FILE else 'a speed'}")
         leave_out_count(table, only)
     _refuse_ids_as_amounts(table)
     rewrite_cells(table, may_guess=has_needed)

@@ -101,7 +101,8 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     for table in tables.values():
         table.doubt_skipped()
     for doubt in left_out.about().get("doubts", ()):
-        trace = with_doubt(trace, doubt)
+        if doubt not in trace.about.get("doubts", ()):
+            trace = with_doubt(trace, doubt)
     if path.is_dir() and (tasks := tables.get("tasks.csv")):
         others = [file for file in path.iterdir() if file.is_file() and file not in files.values()]
         return with_usage_beside(trace, others, [*tasks.peek("service"), *tasks.peek("kind")])

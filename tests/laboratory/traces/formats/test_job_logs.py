@@ -132,7 +132,7 @@ def test_a_duration_that_includes_the_wait_is_no_lifetime(tmp_path: Path) -> Non
         ("per=core", "per=core, wanted: node, processor, job, or a number of processors"),
         ("skip=state", "wanted: skip=COLUMN:VALUE,VALUE"),
         ("skip=status:DONE", "no column status; seen: submit, cpus, state"),
-        ("skip=state:DONE", "no row is left; rows left out: 1, state is done; the first in line 2"),
+        ("skip=state:DONE", "no row is left;.*rows left out: 1, state is done; the first in line 2"),
         ("cpus=cpus:%/rack", "unknown unit '%/rack', wanted: /node or /cpu"),
     ],
 )

@@ -313,3 +313,62 @@ def test_arrivals_in_milliseconds_lose_no_rows() -> None:
 def test_counts_above_numbered_columns_are_no_header() -> None:
     name = save("# n m\n 2 38\n# job ptime rdate\n 1 30 0\n 2 1200 4")
     assert tasks(f"csv:{name}?lifetime=2&arrival=3") == STREAM
+
+
+@pytest.mark.parametrize(
+    ("text", "mapping", "words"),
+    [
+        ("id,deadline\n1,9\n2,4", "lifetime=COLUMN", "endless.; seen.*Complete"),
+        ("task,period,app_id,due date,release\na,9,4,7,0", "lifetime=COLUMN&arrival=release", "endless.; release"),
+        ("task,jitter,wcet,period\na,1,3,9", "lifetime=wcet", "columns wcet, jitter; seen.*Check"),
+        ("task,a,b\nx,1,9\ny,2,4", "lifetime=COLUMN", "columns a, b; seen"),
+        ("task,size,setup_time\nx,1,9", "lifetime=COLUMN", "columns size, setup_time;"),
+        ("Arrival min,Arrival max,Cost min,Cost max\n0,1,3,4", "lifetime=COLUMN&arrival=COLUMN", "cost_min, cost_max;"),
+        ("arrival,cpus,duration_min,duration_max\n0,1,3,4", "lifetime=COLUMN", "duration_min or duration_max"),
+        ("length,created,released\n3,0,1", "arrival=COLUMN", "created or released"),
+        ("0,net,0.1,90,1\n1,gan,0.2,30,1", "lifetime=COLUMN", "columns 3, 4, 5; seen"),
+        ("5,90\n8,30", "lifetime=COLUMN", "columns 1, 2; seen"),
+        ("1,90\n2,30", "lifetime=2", "endless.; seen"),
+        ("task,P_0,P_1\na,14,16", "lifetime=COLUMN", "matrix"),
+    ],
+)
+def test_a_column_is_proposed_only_if_no_other_fits(text: str, mapping: str, words: str) -> None:
+    assert advice(open_trace, save(text)) == f"csv:t.csv?{mapping}"
+    with pytest.raises(api.InvalidSpec, match=words):
+        open_trace("t.csv")
+
+
+def test_min_beside_max_is_no_unit() -> None:
+    source = save("Arrival min,Arrival max,Cost min,Cost max\n2,3,4,5") + "?arrival=arrival_min&lifetime=cost_min"
+    assert tasks(source) == [(2, 4, 1)]
+    assert tasks(f"{source}:min") == [(2, 240, 1)]
+    assert tasks(save("arrival,arrival_max,duration_min\n2,3,4")) == [(2, 240, 1)]
+
+
+def test_one_column_of_a_matrix_is_in_doubt() -> None:
+    source = save("task,P_0,P_1,P_2\na,14,16,9") + "?lifetime=p_0"
+    [doubt] = open_trace(source).about["doubts"]
+    assert doubt.endswith("&ignore=p_1,p_2")
+    assert "doubts" not in open_trace(f"{source}&ignore=p_1,p_2").about
+
+
+def test_unused_columns_without_a_header_are_numbered() -> None:
+    assert "t.csv: columns not used: 1, 3" in open_trace(save("net,90,7\ngan,30,7") + "?lifetime=2").about["notes"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("submit,duration\n0,3", ["arrival=submit:ms&lifetime=duration:ms"]),
+        ("arrival,lifetime\n0,3", []),
+        ("submit_ms,duration\n0,3s", []),
+    ],
+)
+def test_seconds_are_stated_for_columns_of_other_programs(text: str, expected: list[str]) -> None:
+    assert re.findall("for milliseconds, write .(.*)", "\n".join(open_trace(save(text)).about["notes"])) == expected
+
+
+def test_machines_are_not_lost_because_a_column_repeats() -> None:
+    name = save("host,cpus,vm\na,2,yes\nb,4,yes")
+    assert [machine.name for machine in open_cluster(advice(open_cluster, name)).machines] == ["a", "b"]
+    assert len(open_cluster(f"{name}?name=vm").machines) == 1

@@ -52,7 +52,7 @@ def test_usual_names_and_units_are_understood(text: str, tmp_path: Path) -> None
     trace = read(tmp_path, text)
     assert seconds(trace) == [(5, 60)]
     assert trace.kinds[0].resources == Resources(S // 2, 2 << 30, (generic_amount("gpu", 1),))
-    assert "notes" not in trace.about
+    assert all("read as seconds" in note for note in trace.about.get("notes", ()))
 
 
 def test_any_table_is_read_if_its_columns_are_named(tmp_path: Path) -> None:
