@@ -1,6 +1,8 @@
 """Decides whether a user's table has tasks, machines or events, and finds its columns."""
 
+import re
 from collections.abc import Mapping, Sequence
+from itertools import combinations
 from pathlib import Path
 
 from swarmlab import api
@@ -107,6 +109,8 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
     table.is_public = False
     if layout:
         _refuse_second_table(table)
+        if not layout.has_header:
+            _refuse_sections(table, " ".join(start.splitlines()[: layout.title_lines]))
         if layout.title_lines:
             table.remark(f"the table begins in line {layout.title_lines + 1}; the lines above it are not read")
     if only:
@@ -148,6 +152,19 @@ def _refuse_second_table(table: TextTable) -> None:
             continue
         if _is_header(row, NO_SETTINGS):
             raise api.InvalidSpec(f"{table.path}:{line}: a second header, wanted: one table in each file")
+
+
+def _refuse_sections(table: TextTable, title: str) -> None:
+    """Raise InvalidSpec if rows without a header seem to belong to several tables."""
+    wanted = "wanted: one table in each file; remove the other lines, or add a header if it is one table"
+    last = max(table.lines, default=0)
+    for row in table.left_out.rows:
+        if row.file == str(table.path) and row.line < last:
+            raise api.InvalidSpec(f"{table.path}:{row.line}: a line of another form divides the rows, {wanted}")
+    counts = [int(word) for word in re.findall("[0-9]{1,9}", title)[:10]]
+    for first, second in combinations(counts, 2):
+        if first + second == len(table) and len(table) not in counts:
+            raise api.InvalidSpec(f"{table.path}: the first lines count {first} and {second} rows, {wanted}")
 
 
 def _refuse_ids_as_amounts(table: TextTable) -> None:

@@ -344,7 +344,10 @@ def _check_columns(table: TextTable) -> None:
             f"{seen}, wanted: one with the names of services, containers or pods; add ?service=COLUMN"
         )
     if "cpus" not in table and "memory" not in table:
-        raise api.InvalidSpec(f"{seen}, wanted: cpus or memory; add ?cpus=COLUMN:UNIT&memory=COLUMN:UNIT")
+        raise api.InvalidSpec(
+            f"{seen}, wanted: cpus or memory; add ?cpus=COLUMN:UNIT&memory=COLUMN:UNIT. "
+            f"If it lists tasks and not usage, write csv:{table.path}?lifetime=COLUMN"
+        )
     if "at" not in table and "every" not in table.settings.options:
         raise api.InvalidSpec(
             f"{table.path}: the samples have no times; add the time between two, as in '{table.path}?every=10s', "

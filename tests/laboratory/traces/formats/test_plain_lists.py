@@ -207,6 +207,9 @@ def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
         ("length,memory\n3,0.5", "", "ignore=memory"),
         ("arrival,lifetime,memory\n0,3,2", "", "ignore=memory"),
         ("3 4", "?lifetime=*&thin=0.5", "no setting thin"),
+        ("0 95\n0 99\nResources\n0 2\n0 5", "?lifetime=2", ":3: a line of another form"),
+        ("jobs: 3\nslots: 2\n0 7 6\n7 9 8\n1 5 9\n2 4 9\n3 6 9", "", "count 3 and 2 rows"),
+        ("Period,Execution,CPU ID,Name\n20,3,0,a", "", "csv:t.csv.lifetime=COLUMN"),
         ("some words", "", "unknown format"),
     ],
 )
@@ -372,3 +375,8 @@ def test_machines_are_not_lost_because_a_column_repeats() -> None:
     name = save("host,cpus,vm\na,2,yes\nb,4,yes")
     assert [machine.name for machine in open_cluster(advice(open_cluster, name)).machines] == ["a", "b"]
     assert len(open_cluster(f"{name}?name=vm").machines) == 1
+
+
+@pytest.mark.parametrize("text", ["2 1 1\n1,30\n2,1200", "1,30\n2,1200\nEOF", "Run 7 of 9\n1,30\n2,1200"])
+def test_lines_around_a_table_are_no_sections(text: str) -> None:
+    assert len(open_trace(save(text) + "?lifetime=2")) == 2
