@@ -26,6 +26,8 @@ from swarmlab.laboratory.experiment.meters.measures import ADVISORY, Measure, Me
 MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
 
 BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
+#: A probable gain is at least so many times the largest loss in its interval. That is about a one-sided test.
+_PROBABLE_GAIN_FACTOR = 1.5
 
 
 class MetricChange(api.Value, frozen=True, kw_only=True):
@@ -62,6 +64,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     rare_seeds: int = 0
     #: Number of seeds at which the candidate is worse.
     worse_seeds: int = 0
+    #: Whether its interval lies mostly on the better side, and the seed that differs most is a gain.
+    is_probable_gain: bool = False
     #: Its part in the rule for verdicts: "aim", "harm" or "price"; empty if it has none.
     role: str = ""
     #: The means that are only lower bounds: "baseline", "candidate", or both.
@@ -149,6 +153,8 @@ def _effect(
             high = high if (other > base).any() else min(high, 0.0)
         interval = replace(interval, low=low, high=high)
     least = max(floor * scale, measure.floor)
+    losses, largest_loss = (other - base, high) if measure.better == "lower" else (base - other, -low)
+    is_mostly_gain = -losses.mean() >= max(_PROBABLE_GAIN_FACTOR * largest_loss, least)
     return MetricChange(
         metric=measure.name,
         better=measure.better,
@@ -163,7 +169,8 @@ def _effect(
         floor=least,
         verdict=_verdict(interval, measure.better, least),
         rare_seeds=rare_seeds,
-        worse_seeds=int(np.count_nonzero(other > base if measure.better == "lower" else other < base)),
+        worse_seeds=int(np.count_nonzero(losses > 0.0)),
+        is_probable_gain=bool(is_mostly_gain and -losses.min() > losses.max()),
     )
 
 

@@ -163,13 +163,22 @@ def _combine(effects: Sequence[MetricChange]) -> Ruling:
         return Ruling(INCONCLUSIVE, "no metric to compare", effects)
     if losses:
         return Ruling(WORSE, "; ".join(parts), effects)
-    # Harm that no seed shows is no more doubtful than harm that is equal at every seed.
-    if doubts := [one for one in effects if one.may_be_worse and (one.worse_seeds or one.role != "harm")]:
+    if doubts := [effect for effect in effects if _is_doubtful(effect, beside_gain=bool(gains))]:
         return rule_inconclusive("; ".join([_list(doubts), *parts]), effects)
     if gains:
         return Ruling(BETTER, parts[0], effects)
     maybe = _with_verdict(effects, INCONCLUSIVE)
     return Ruling(SAME, f"not worse; may be better: {_list(maybe)}" if maybe else "no relevant difference", effects)
+
+
+def _is_doubtful(effect: MetricChange, *, beside_gain: bool) -> bool:
+    """Return whether a loss that is not ruled out leaves the verdict open."""
+    if effect.role == "harm":
+        if not effect.worse_seeds:
+            return False  # It is no more doubtful than harm that is equal at every seed.
+        if beside_gain and effect.is_probable_gain:
+            return False  # Large gains at some seeds widen the interval at both ends.
+    return effect.may_be_worse
 
 
 def _with_verdict(effects: Sequence[MetricChange], verdict: str) -> list[MetricChange]:

@@ -10,7 +10,7 @@ from laboratory.synthetic_runs import METRICS, CachingBackend, SyntheticBackend,
 from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.calibration import MOVERS, UNEVEN, calibrate_mover, run_pairs
-from swarmlab.laboratory.ab.comparison import ComparisonRules
+from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.metric_changes import measure_changes
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
@@ -177,6 +177,21 @@ class RareHarmBackend(SyntheticBackend):
 def test_a_gain_seldom_hides_harm_at_one_seed_in_ten(harm) -> None:
     backend = RareHarmBackend(lambda seed: Random(seed).random() < 0.1, harm=harm)
     verdicts = [Trial(a_plan(first_seed=30 * number)).run(backend).verdict for number in range(2000)]
+    print("better, of 2,000:", verdicts.count("better"))
+    assert 0 < verdicts.count("better") <= 120
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("noise", "usual_gain"), [(1.2, 0.0), (3.0, 0.0), (1.0, 0.5), (1.0, 1.5)])
+def test_noisy_waits_seldom_hide_harm_at_one_seed_in_ten(noise, usual_gain) -> None:
+    """On average, the candidate's tasks wait longer by 1.5 minimum effects."""
+    rng, old = np.random.default_rng(1), {"imbalance_cpu": 0.4, "pending_seconds_p99": 10.0}
+    verdicts = []
+    for _ in range(2000):
+        harm = 10 * (usual_gain + 0.15) * (rng.random(30) < 0.1)
+        waits = rng.normal(10.0, noise, 30) - rng.exponential(usual_gain, 30) + harm
+        pairs = [(old, {"imbalance_cpu": rng.normal(0.2, 0.02), "pending_seconds_p99": wait}) for wait in waits]
+        verdicts.append(compare_arms("new", pairs, seen=(10, 20, 30), planned=30, rules=ComparisonRules()).verdict)
     print("better, of 2,000:", verdicts.count("better"))
     assert 0 < verdicts.count("better") <= 120
 

@@ -175,6 +175,27 @@ def test_a_gain_is_named_while_harm_is_undecided():
     )
 
 
+#: Seconds by which tasks wait longer, at each seed. Neither interval rules out a relevant loss.
+MOSTLY_SHORTER = [-8, -7, -7, -6, -4, -4, -4, -3, -3, -3, -1, -1, *[-0.01] * 15, 3, 4, 7]
+SELDOM_FAR_LONGER = [-2, -2, -2, -2, -2, -2, -2, -2, -2, 8] * 3
+
+
+@pytest.mark.parametrize(
+    ("waits", "imbalance", "verdict"),
+    [
+        (MOSTLY_SHORTER, 0.2, "better"),
+        (MOSTLY_SHORTER, 0.399, "inconclusive"),
+        ([wait + 0.5 for wait in MOSTLY_SHORTER], 0.2, "inconclusive"),
+        (SELDOM_FAR_LONGER, 0.2, "inconclusive"),
+    ],
+)
+def test_a_guardrail_that_is_probably_better_blocks_no_gain(waits, imbalance, verdict):
+    old = {"imbalance_cpu": 0.4, "pending_seconds_p99": 9.0}
+    pairs = [(old, {"imbalance_cpu": imbalance, "pending_seconds_p99": 9.0 + wait}) for wait in waits]
+    found = compare_arms("new", pairs, seen=(10, 20, 30), planned=30, rules=ComparisonRules(), aims=(SPREAD, SPREAD))
+    assert (found.verdict, found.open_losses) == (verdict, ("pending_seconds_p99",))
+
+
 def test_packing_without_reservations_counts_the_nodes():
     assert compare({"nodes_used": "down"}, 3.0, PACK).verdict == "better"
 
