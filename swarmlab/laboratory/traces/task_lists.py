@@ -175,7 +175,7 @@ def _find_spare_columns(table: TextTable) -> list[str]:
     return [
         column
         for column, header in table.unused_columns.items()
-        if column not in (*TASK_NAMES, "name", "batch", "service", "max_replicas")
+        if column not in (*TASK_NAMES, "name", "batch", "max_replicas")
         and not column.endswith("(ignored)")
         and not ROW_ID.fullmatch(squeeze(header))
         and any(cell[:1].isdecimal() for cell in table.peek(column)[:10])
@@ -195,12 +195,15 @@ def _find_candidates(table: TextTable) -> list[str]:
 
 
 def _propose_column(table: TextTable, pattern: str) -> tuple[str, str]:
-    """Return the only candidate, or the only one with the pattern, or "COLUMN"; and a text that lists the choices."""
+    """Return the only candidate with the pattern, or "COLUMN"; and a text that lists the choices."""
     names = [table.name_column(column) for column in _find_candidates(table)]
     likely = [name for name in names if re.search(pattern, name)]
+    if names == ["2"] and len(table.headers) == 2:
+        # The other column only names the rows.
+        likely = names
     names = list(dict.fromkeys(likely + names))
-    choices = f", unless it is one of the columns {', '.join(names[:20])}" if len(names) > 1 else ""
-    return names[0] if len(likely or names) == 1 else "COLUMN", choices
+    guess = likely[0] if len(likely) == 1 else "COLUMN"
+    return guess, f"; possible columns: {', '.join(names[:20])}" if set(names) - {guess} else ""
 
 
 def _find_series(table: TextTable, column: str) -> list[str]:
@@ -256,7 +259,8 @@ def _ask_arrival(table: TextTable, taken: Sequence[str]) -> dict[str, str]:
     names = [name for name in spare if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken]
     if not names:
         return {}
-    name = names[0] if len(names) == 1 else "COLUMN"
+    may_be_run_time = "lifetime=COLUMN" in taken and names[0] in _find_candidates(table)
+    name = names[0] if len(names) == 1 and not may_be_run_time else "COLUMN"
     if "interarriv" in squeeze(name):
         return {"arrival==0": f"{name} is not read: add a column arrival with its running sum, or start at 0"}
     return {f"arrival={name}": f"{' or '.join(names)} may be the arrival (arrival==0: it is not)"}
@@ -328,7 +332,8 @@ def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
             guess, choices = _propose_column(table, _WORK)
             is_likely = re.search(_RUN_TIMES, guess + choices) and "service" not in table
             report = table.left_out.doubt if is_likely else table.left_out.note
-            report(f"{table.path}: no column has run times, so no task ends; add ?lifetime={guess} or ?lifetime==inf")
+            step = f"add ?lifetime={guess} or ?lifetime==inf{choices}"
+            report(f"{table.path}: no column has run times, so no task ends; {step}")
         return
     if "lifetime" in table.headers and (others := ",".join(_find_series(table, "lifetime"))):
         table.left_out.doubt(f"{table.path}: {_NO_MATRIX}; to use only one column, add &ignore={others}")

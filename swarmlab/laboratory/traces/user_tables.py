@@ -158,9 +158,10 @@ def _refuse_sections(table: TextTable, title: str) -> None:
     """Raise InvalidSpec if rows without a header seem to belong to several tables."""
     wanted = "wanted: one table in each file; remove the other lines, or add a header if it is one table"
     last = max(table.lines, default=0)
-    for row in table.left_out.rows:
-        if row.file == str(table.path) and row.line < last:
-            raise api.InvalidSpec(f"{table.path}:{row.line}: a line of another form divides the rows, {wanted}")
+    others = [row.line for row in table.left_out.rows if row.file == str(table.path)]
+    # A single last line is often a mark such as EOF.
+    if len(others) > 1 or min(others, default=last) < last:
+        raise api.InvalidSpec(f"{table.path}:{others[0]}: a line of another form ends the table, {wanted}")
     counts = [int(word) for word in re.findall("[0-9]{1,9}", title)[:10]]
     for first, second in combinations(counts, 2):
         if first + second == len(table) and len(table) not in counts:

@@ -103,7 +103,6 @@ def test_a_machine_list_is_the_same_however_it_is_saved(text: str, expected: obj
         ("interarrival,service_time\n3,30\n4,1200", BAG),
         ("length,cpu_required\n30,2", [(0, 30, 2)]),
         ("cpus,work\n2,30", [(0, 30, 2)]),
-        ("id,time\n1,30\n2,1200", BAG),
         ("task_id,mips\n1,30\n2,1200", BAG),
         ("id,length,execution_time\n1,30,3\n2,1200,120", BAG),
         ("// tasks (id, work);\nT: 2;\n0;1200\n1;30", BAG[::-1]),
@@ -164,7 +163,7 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("id,length\n1,30", "notes", "--plugin speed.*arrive at 0.*one CPU"),
         ("mips\n500", "notes", "numbered.*one CPU.*1TiB.*without --plugin speed"),
         ("arrival,lifetime\n0,30", "notes", "reserve no CPU.*or use a queue"),
-        ("arrival,cpus,dauer\n0,1,30", "notes", "no task ends; add .lifetime=dauer"),
+        ("arrival,cpus,dauer\n0,1,30", "notes", "no task ends; add .lifetime=COLUMN.*columns: dauer"),
         ("arrival,cpus,total_exec\n0,1,30", "doubts", "no task ends; add .lifetime=total_exec"),
         ("id,length\n1,30\n2,", "doubts", "never end: 1"),
         ("id,length\n1,30\n2,-1", "doubts", "never end: 1"),
@@ -210,6 +209,7 @@ def test_each_assumption_is_stated(text: str, key: str, words: str) -> None:
         ("0 95\n0 99\nResources\n0 2\n0 5", "?lifetime=2", ":3: a line of another form"),
         ("jobs: 3\nslots: 2\n0 7 6\n7 9 8\n1 5 9\n2 4 9\n3 6 9", "", "count 3 and 2 rows"),
         ("Period,Execution,CPU ID,Name\n20,3,0,a", "", "csv:t.csv.lifetime=COLUMN"),
+        ("0 1\n1 1\n1 0\n5 6 7\n8 9 4", "", ":4: a line of another form"),
         ("some words", "", "unknown format"),
     ],
 )
@@ -323,14 +323,17 @@ def test_counts_above_numbered_columns_are_no_header() -> None:
     [
         ("id,deadline\n1,9\n2,4", "lifetime=COLUMN", "endless.; seen.*Complete"),
         ("task,period,app_id,due date,release\na,9,4,7,0", "lifetime=COLUMN&arrival=release", "endless.; release"),
-        ("task,jitter,wcet,period\na,1,3,9", "lifetime=wcet", "columns wcet, jitter; seen.*Check"),
-        ("task,a,b\nx,1,9\ny,2,4", "lifetime=COLUMN", "columns a, b; seen"),
-        ("task,size,setup_time\nx,1,9", "lifetime=COLUMN", "columns size, setup_time;"),
+        ("task,jitter,wcet,period\na,1,3,9", "lifetime=wcet", "columns: wcet, jitter; seen.*Check"),
+        ("id,time\n1,30", "lifetime=COLUMN&arrival=COLUMN", "columns: time;"),
+        ("a,20,[5]\nb,20,[7]", "lifetime=COLUMN", "columns: 2;"),
+        ("submit,service,gap\n0,31.5,2", "lifetime=COLUMN", "columns: service, gap;"),
+        ("task,a,b\nx,1,9\ny,2,4", "lifetime=COLUMN", "columns: a, b; seen"),
+        ("task,size,setup_time\nx,1,9", "lifetime=COLUMN", "columns: size, setup_time;"),
         ("Arrival min,Arrival max,Cost min,Cost max\n0,1,3,4", "lifetime=COLUMN&arrival=COLUMN", "cost_min, cost_max;"),
         ("arrival,cpus,duration_min,duration_max\n0,1,3,4", "lifetime=COLUMN", "duration_min or duration_max"),
         ("length,created,released\n3,0,1", "arrival=COLUMN", "created or released"),
-        ("0,net,0.1,90,1\n1,gan,0.2,30,1", "lifetime=COLUMN", "columns 3, 4, 5; seen"),
-        ("5,90\n8,30", "lifetime=COLUMN", "columns 1, 2; seen"),
+        ("0,net,0.1,90,1\n1,gan,0.2,30,1", "lifetime=COLUMN", "columns: 3, 4, 5; seen"),
+        ("5,90\n8,30", "lifetime=COLUMN", "columns: 1, 2; seen"),
         ("1,90\n2,30", "lifetime=2", "endless.; seen"),
         ("task,P_0,P_1\na,14,16", "lifetime=COLUMN", "matrix"),
     ],
@@ -380,3 +383,7 @@ def test_machines_are_not_lost_because_a_column_repeats() -> None:
 @pytest.mark.parametrize("text", ["2 1 1\n1,30\n2,1200", "1,30\n2,1200\nEOF", "Run 7 of 9\n1,30\n2,1200"])
 def test_lines_around_a_table_are_no_sections(text: str) -> None:
     assert len(open_trace(save(text) + "?lifetime=2")) == 2
+
+
+def test_services_without_reservations_need_no_note() -> None:
+    assert "notes" not in open_trace(save("arrival,lifetime,service\n0,30,web")).about
