@@ -277,7 +277,9 @@ def describe_possible_loss(comparison: Comparison) -> str:
     if effect.metric in (EXPOSED_NODE, EXPOSED_ZONE) and not effect.is_own:
         share, amount = None, min(amount, 1.0 - effect.baseline)  # At worst, all services are exposed.
     unit = " percentage points" if info.unit == " %" else info.unit
-    size = f"{100 * abs(share):.3g} %" if share is not None else f"{format_amount(info.factor * abs(amount))}{unit}"
+    size = f"{format_amount(info.factor * abs(amount))}{unit}"
+    if share is not None:
+        size = f"{format_amount(100 * abs(share))} %"
     unbounded = [one.info.text for one, _, end in ends if end is None]
     rest = f" Too few seeds differ to bound {_list_some(unbounded)}." if unbounded else ""
     if effect.verdict == WORSE:

@@ -195,3 +195,15 @@ def test_the_certain_loss_of_a_trade_off_is_a_possible_loss():
     found = compare(imbalance_cpu=[-20] * 30, imbalance_memory=[each + 20 for each in NOISE])
     assert (found.verdict, found.open_losses) == ("inconclusive", ())
     assert "memory imbalance is significant, and may reach 21." in describe_possible_loss(found)
+
+
+def test_a_huge_possible_loss_has_no_exponent():
+    found = compare(imbalance_cpu=[-20] * 30, imbalance_memory=[3080] * 30)
+    assert describe_possible_loss(found).endswith("may reach 3,080 %.")
+
+
+@pytest.mark.parametrize(("sign", "worse_seeds"), [(1, 3), (-1, 27)])
+def test_a_rise_is_a_probable_gain_where_higher_is_better(sign, worse_seeds):
+    found = compare(packing=[sign * each for each in [5] * 27 + [-1] * 3])
+    (packing,) = (effect for effect in found.effects if effect.metric == "packing")
+    assert (packing.is_probable_gain, packing.worse_seeds) == (sign > 0, worse_seeds)

@@ -186,6 +186,7 @@ SELDOM_FAR_LONGER = [-2, -2, -2, -2, -2, -2, -2, -2, -2, 8] * 3
         (MOSTLY_SHORTER, 0.2, "better"),
         (MOSTLY_SHORTER, 0.399, "inconclusive"),
         ([wait + 0.5 for wait in MOSTLY_SHORTER], 0.2, "inconclusive"),
+        ([-4, 3] * 15, 0.2, "inconclusive"),
         (SELDOM_FAR_LONGER, 0.2, "inconclusive"),
     ],
 )
