@@ -256,7 +256,7 @@ def _ask_arrival(table: TextTable, taken: Sequence[str]) -> dict[str, str]:
     if "arrival" in table:
         return {}
     spare = map(table.name_column, _find_spare_columns(table))
-    names = [name for name in spare if _ARRIVAL.search(squeeze(name)) and f"lifetime={name}" not in taken]
+    names = [name for name in spare if _ARRIVAL.search(squeeze(name))]
     if not names:
         return {}
     may_be_run_time = "lifetime=COLUMN" in taken and names[0] in _find_candidates(table)

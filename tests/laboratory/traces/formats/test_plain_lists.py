@@ -328,6 +328,7 @@ def test_counts_above_numbered_columns_are_no_header() -> None:
         ("a,20,[5]\nb,20,[7]", "lifetime=COLUMN", "columns: 2;"),
         ("submit,service,gap\n0,31.5,2", "lifetime=COLUMN", "columns: service, gap;"),
         ("task,a,b\nx,1,9\ny,2,4", "lifetime=COLUMN", "columns: a, b; seen"),
+        ("task,1st,2nd\nx,5,9", "lifetime=COLUMN", "columns: 2, 3;"),
         ("task,size,setup_time\nx,1,9", "lifetime=COLUMN", "columns: size, setup_time;"),
         ("Arrival min,Arrival max,Cost min,Cost max\n0,1,3,4", "lifetime=COLUMN&arrival=COLUMN", "cost_min, cost_max;"),
         ("arrival,cpus,duration_min,duration_max\n0,1,3,4", "lifetime=COLUMN", "duration_min or duration_max"),
