@@ -21,7 +21,7 @@ from swarmlab.control_plane.virtual.simulated_pods import take_over_pods
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.component import Component, Record, derived_rng
 from swarmlab.framework.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
-from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
+from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store, VirtualStore
 from swarmlab.plugin import Host
 from swarmlab.plugin.power import PowerState
 from swarmlab.scheduling.facts.data_nodes import FOLLOWS_DOCKER
@@ -51,6 +51,7 @@ HORIZON = api.Duration(24 * api.HOUR)
 MOST_EVENTS = 20_000
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
+_REMOVED = api.ChangeKind.REMOVED
 #: Components of a swarm that would create or stop tasks where Kubernetes does not.
 _NOT_FOR_PODS = (GlobalOrchestrator, JobsOrchestrator, ConstraintEnforcer)
 
@@ -126,7 +127,7 @@ class VirtualManager(ManagerWiring):
     @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
-        return api.between(self.events.start, self.events.now)
+        return api.Duration(self.events.now - self.events.start)
 
     def _log_event(self, source: str, record: Record) -> None:
         self.moves += record.name == MOVED
@@ -167,7 +168,7 @@ class VirtualCluster(VirtualManager):
         afresh: bool = False,
         explains: bool = True,
         pace: api.Duration = STEP_DELAY,
-        ends: Callable[[api.Task], TaskEnd | None] = lambda _: None,
+        ends: Callable[[api.Task], TaskEnd | None] | None = None,
         images: KnownImages | None = None,
         moves: bool = True,
         wrap_scheduler: Callable[[Component], Component] = lambda component: component,
@@ -239,9 +240,7 @@ class VirtualCluster(VirtualManager):
             ],
             on_record,
             state.now,
-            lambda clock, on_commit: Store(
-                ImmediateProposer(), lambda: api.after(clock(), -self._age), state.snapshot, on_commit, history=0
-            ),
+            lambda _, on_commit: VirtualStore(self._read_commit_time, state.snapshot, on_commit),
         )
         for task in state.snapshot.tasks():
             self._check_task(task)
@@ -251,6 +250,9 @@ class VirtualCluster(VirtualManager):
             self.commit(changes)
         if images is not None:
             self._report_images()
+
+    def _read_commit_time(self) -> api.Instant:
+        return api.Instant(self.events.now - self._age)
 
     @property
     def is_busy(self) -> bool:
@@ -424,15 +426,15 @@ class VirtualCluster(VirtualManager):
     def _handle_open_tasks(self) -> None:
         """Start and stop all tasks that the machines have to handle, and report their new states."""
         names, self._open_tasks = self._open_tasks, {}
-        tasks = [task for name in names if (task := self.view.task(name)) is not None]
-        asleep = {task.node_id for task in tasks if task.node_id in self._sleeping} - self._powered_off.keys()
-        self._report(
-            (task, state)
-            for task in tasks
-            if (state := next_state(task)) is not None
+        updates = []
+        for task in filter(None, map(self.view.task, names)):
+            if (state := next_state(task)) is None:
+                continue
             # A stop needs no boot. Until one, the task would hold the room for which the machine is to be woken.
-            if self.is_connected(task.node_id) or (state > _RUNNING and task.node_id in asleep)
-        )
+            stops_asleep = state > _RUNNING and task.node_id in self._sleeping and self.has_power(task.node_id)
+            if stops_asleep or self.is_connected(task.node_id):
+                updates.append((task, state))
+        self._report(updates)
 
     def has_power(self, node_id: api.NodeId) -> bool:
         """Return whether a machine has not failed, whatever the managers have noticed."""
@@ -441,10 +443,10 @@ class VirtualCluster(VirtualManager):
     def is_connected(self, node_id: api.NodeId) -> bool:
         """Return whether a machine is on, and the managers have not lost it."""
         has_power = node_id not in self._powered_off and node_id not in self._sleeping
-        return has_power and not node_is_lost(self.view.node(node_id))
+        return has_power and not node_is_lost(self.store.view.node(node_id))
 
     def _schedule_end(self, task: api.Task) -> None:
-        end = self._predict_end(task) if task.status.state == _RUNNING else None
+        end = self._predict_end(task) if self._predict_end and task.status.state == _RUNNING else None
         if end is not None:
             at = api.after(task.status.timestamp or self.events.now, end.span)
             self.events.schedule_at(at, lambda: self._end_task(task.id, end))
@@ -476,16 +478,17 @@ class VirtualCluster(VirtualManager):
 
     def _on_commit(self, event: Committed) -> None:
         self._age = api.Duration(0)  # What the components answer happens now.
-        self.run_observations()
+        if self._observations:
+            self.run_observations()
         for subscriber in self._subscribers:
             subscriber(event)
         for change in event.changes:
             new, old = change.object, change.old
             if type(new) is api.Task:
                 self.last_change = self.events.now
-                if change.kind is not api.ChangeKind.REMOVED:
+                if change.kind is not _REMOVED and new.node_id and new.status.state is not new.desired_state:
                     self._check_task(new)
-                if type(old) is not api.Task or old.status.state != new.status.state:
+                if self._predict_end and (type(old) is not api.Task or old.status.state != new.status.state):
                     self._schedule_end(new)
             elif (
                 type(new) is api.Node

@@ -104,7 +104,11 @@ class Proposed(Event, frozen=True):
 
 
 class Component(Protocol):
-    """A deterministic state machine: the same events at the same times give the same effects."""
+    """A deterministic state machine: the same events at the same times give the same effects.
+
+    It may have the attribute `ignores_routine`, which only `step` may change. While that is true, a routine commit
+    must only replace its snapshot. It then gets just the last one, before its next other event.
+    """
 
     @property
     def name(self) -> str:

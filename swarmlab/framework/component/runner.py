@@ -5,7 +5,7 @@ import hashlib
 import heapq
 import random
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from swarmlab import api
@@ -56,9 +56,14 @@ class ComponentRunner:
         self._components = {component.name: component for component in components}
         if len(self._components) != len(components):
             raise ValueError(f"components need different names, got {[component.name for component in components]}")
-        self._handlers = dict(ports)
+        self._handlers: dict[type[Effect], Callable[[str, Any], None]] = {**ports, PostEvent: self._forward}
         self._clock = clock
-        self._queue: deque[tuple[str | None, Event]] = deque()
+        #: (receivers, event). None: the event is routine.
+        self._queue: deque[tuple[Collection[str] | None, Event]] = deque()
+        #: The last routine event, until those that ignore it have caught up. Then its receivers, and those others.
+        self._missed: Event | None = None
+        self._concerned: list[str] = []
+        self._ignoring: set[str] = set()
         #: Posted to every component before the next event.
         self._deferred: Event | None = None
         self._running = False
@@ -68,12 +73,15 @@ class ComponentRunner:
         """Post `event` to one component: it is handled now, or after the queued events."""
         if component not in self._components:
             raise KeyError(f"no component {component!r}, want one of {', '.join(self._components)}")
-        self._queue.append((component, event))
+        self._queue.append(((component,), event))
         self._drain()
 
-    def broadcast(self, event: Event) -> None:
-        """Post `event` to every component in order: it is handled now, or after the queued events."""
-        self._queue.append((None, event))
+    def broadcast(self, event: Event, *, is_routine: bool = False) -> None:
+        """Post `event` to every component in order: it is handled now, or after the queued events.
+
+        `is_routine`: leave out the components that declare `ignores_routine`.
+        """
+        self._queue.append((None if is_routine else self._components, event))
         self._drain()
 
     @property
@@ -94,44 +102,56 @@ class ComponentRunner:
             self._drain()
 
     def _drain(self) -> None:
-        if isinstance(self._broken, Exception):
-            # Any caller may be the one that ends the process, so each gets the first error.
-            raise self._broken
         if self._broken is not None:
+            if isinstance(self._broken, Exception):
+                # Any caller may be the one that ends the process, so each gets the first error.
+                raise self._broken
             raise RuntimeError("an earlier event was interrupted, so this runner accepts no more") from self._broken
         if self._running:
             return
         self._running = True
         if self._deferred is not None:
-            self._queue.appendleft((None, self._deferred))
+            self._queue.appendleft((self._components, self._deferred))
             self._deferred = None
+        collects = gc.isenabled()  # As `GarbageCollectionPaused`, without its two calls for each event.
         try:
-            with GarbageCollectionPaused():
-                while self._queue:
-                    self._handle(*self._queue.popleft())
+            gc.disable()
+            while self._queue:
+                receivers, event = self._queue.popleft()
+                if receivers is None:
+                    if self._missed is None:
+                        self._find_concerned()
+                    receivers, self._missed = self._concerned, event
+                elif self._missed is not None and not self._ignoring.isdisjoint(receivers):
+                    self._handle(sorted(self._ignoring), self._missed)
+                    self._missed = None
+                self._handle(receivers, event)
         except BaseException as error:
             self._broken = error
             raise
         finally:
             self._running = False
+            if collects:
+                gc.enable()
 
-    def _handle(self, name: str | None, event: Event) -> None:
+    def _find_concerned(self) -> None:
+        self._ignoring = {name for name, each in self._components.items() if getattr(each, "ignores_routine", False)}
+        self._concerned = [name for name in self._components if name not in self._ignoring]
+
+    def _handle(self, receivers: Collection[str], event: Event) -> None:
         now = self._clock()
-        for target in self._components if name is None else (name,):
-            for effect in self._components[target].step(event, now):
-                self._execute(target, effect)
+        for name in receivers:
+            for effect in self._components[name].step(event, now):
+                handler = self._handlers.get(type(effect))
+                if handler is None:
+                    wanted = ", ".join(kind.__name__ for kind in self._handlers)
+                    raise LookupError(
+                        f"component {name} returned {type(effect).__name__}, want an effect with a handler: {wanted}"
+                    )
+                handler(name, effect)
 
-    def _execute(self, source: str, effect: Effect) -> None:
-        if isinstance(effect, PostEvent):
-            self.post(effect.component, effect.event)
-            return
-        handler = self._handlers.get(type(effect))
-        if handler is None:
-            wanted = ", ".join(kind.__name__ for kind in self._handlers)
-            raise LookupError(
-                f"component {source} returned {type(effect).__name__}, want an effect with a handler: {wanted}"
-            )
-        handler(source, effect)
+    def _forward(self, _: str, effect: PostEvent) -> None:
+        self.post(effect.component, effect.event)
 
 
 class GarbageCollectionPaused:
@@ -141,7 +161,7 @@ class GarbageCollectionPaused:
     costs time. The collector runs at the next allocation after the context.
     """
 
-    # Not a generator: those are slower to enter and leave, and a simulation does so some hundred thousand times.
+    # Not a generator: those are slower to enter and leave.
     __slots__ = ("_collected",)
 
     def __enter__(self) -> None:
@@ -232,19 +252,16 @@ class ProposalQueue(Generic[K]):
         self._name = name
         self._items: Sequence[ProposalItem[K]] = ()
         self._groups = 0
-        self._is_open = False
-        self._backing_off = False
+        #: That of the proposal that is under way; None if there is none.
+        self._tag: str | None = None
+        #: Whether a proposal is under way, or the back-off after a failed one.
+        self.is_busy = False
         #: Number of proposals in all terms, so that a late result is not taken for another one.
         self._count = 0
 
     def reset(self) -> None:
         """Ignore the result of the current proposal."""
-        self._is_open = self._backing_off = False
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether a proposal is under way, or the back-off after a failed one."""
-        return self._is_open or self._backing_off
+        self._tag, self.is_busy = None, False
 
     def propose(self, items: Sequence[ProposalItem[K]]) -> list[Effect]:
         effects = self.propose_changes(api.Changes(tuple(item.actions for item in items)))
@@ -255,17 +272,13 @@ class ProposalQueue(Generic[K]):
         """Propose changes without an object for each group: the result lists neither committed nor refused ones."""
         assert not self.is_busy, "a second proposal before the end of the first"
         self._items, self._groups = (), len(changes.groups)
-        self._is_open = True
         self._count += 1
+        self._tag, self.is_busy = f"{self._name}{self._count}", True
         return [Propose(changes, self._tag)]
 
     def awaits(self, event: Proposed) -> bool:
         """Return whether the event is the result of the current proposal, not of one before the last reset."""
-        return self._is_open and event.tag == self._tag
-
-    @property
-    def _tag(self) -> str:
-        return f"{self._name}{self._count}"
+        return event.tag == self._tag
 
     def on_proposal_result(self, event: Proposed, now: api.Instant) -> SettledProposal[K]:
         """Return the records of committed items and what became of each object. After an error, back off.
@@ -274,12 +287,16 @@ class ProposalQueue(Generic[K]):
         """
         if not self.awaits(event):
             return SettledProposal([], [], [])
-        self._is_open = False
+        self.reset()
         items, self._items = self._items, ()
         if event.error is not None:
             why = {"error": str(event.error), "groups": self._groups}
             failed = [(item.about, event.error) for item in items]
             return SettledProposal([Record("proposal-failed", why), *self._back_off(now)], [], failed)
+        if not event.refused:
+            return SettledProposal(
+                [each for item in items for each in item.records], [item.about for item in items], []
+            )
         errors = {refusal.group: refusal.error for refusal in event.refused}
         committed = [item for number, item in enumerate(items) if number not in errors]
         effects: list[Effect] = [record for item in committed for record in item.records]
@@ -290,12 +307,12 @@ class ProposalQueue(Generic[K]):
         return SettledProposal(effects, [item.about for item in committed], refused)
 
     def _back_off(self, now: api.Instant) -> list[Effect]:
-        self._backing_off = True
+        self.is_busy = True
         return [SetTimer(RETRY_TIMER, api.after(now, RETRY_DELAY))]
 
     def resume(self) -> None:
         """End the back-off."""
-        self._backing_off = False
+        self.is_busy = self._tag is not None
 
 
 class DelayQueue(Generic[D]):

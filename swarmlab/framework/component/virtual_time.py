@@ -4,6 +4,7 @@ import heapq
 import math
 import random
 from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -35,14 +36,11 @@ def encode_log_line(at: api.Duration, component: str, event: str, fields: Mappin
     return _ENCODER.encode({"at": at, "component": component, "event": event, **fields})
 
 
-class ScheduledEvent:
+class ScheduledEvent(msgspec.Struct, eq=False):
     """Action with its virtual time. `action` is None once the event is cancelled."""
 
-    __slots__ = ("action", "at")
-
-    def __init__(self, at: api.Instant, action: Callable[[], None]) -> None:
-        self.at = at
-        self.action: Callable[[], None] | None = action
+    at: api.Instant
+    action: Callable[[], None] | None
 
     def cancel(self) -> None:
         self.action = None
@@ -64,7 +62,7 @@ class EventQueue:
 
     def schedule_at(self, at: api.Instant, action: Callable[[], None]) -> ScheduledEvent:
         """Schedule `action` for `at`, or for now if that is in the past."""
-        event = ScheduledEvent(max(at, self.now), action)
+        event = ScheduledEvent(at if at > self.now else self.now, action)
         heapq.heappush(self._queue, (event.at, next(self._order), event))
         return event
 
@@ -74,15 +72,20 @@ class EventQueue:
     def run_until(self, end: api.Instant) -> None:
         """Run all events up to and including `end`, then set the time to `end`."""
         while (due := self.next_due()) is not None and due <= end:
-            self._run_next()
+            self.step()
         self.now = max(self.now, end)
 
     def step(self) -> bool:
         """Run the next event at its time. Return False if none is scheduled."""
-        if self.next_due() is None:
-            return False
-        self._run_next()
-        return True
+        while self._queue:
+            at, _, event = heapq.heappop(self._queue)
+            if event.action is not None:
+                if at > self.now:
+                    self.now = at
+                self.steps += 1
+                event.action()
+                return True
+        return False
 
     def next_due(self) -> api.Instant | None:
         """Return the time of the next event, or None."""
@@ -90,16 +93,6 @@ class EventQueue:
         while queue and queue[0][2].action is None:
             heapq.heappop(queue)
         return queue[0][0] if queue else None
-
-    def _run_next(self) -> None:
-        """Run the first event of the queue, which must not be cancelled."""
-        at, _, event = heapq.heappop(self._queue)
-        action = event.action
-        assert action is not None, "`next_due` removes cancelled events"
-        if at > self.now:
-            self.now = at
-        self.steps += 1
-        action()
 
 
 class Timers:
@@ -115,8 +108,9 @@ class Timers:
         """Set a timer, or move it if it is already set."""
         if self._closed:
             return
-        self.cancel(owner, name)
-        self._set[owner, name] = self._time.schedule_at(at, lambda: self._on_due(owner, name))
+        if (owner, name) in self._set:
+            self.cancel(owner, name)
+        self._set[owner, name] = self._time.schedule_at(at, partial(self._on_due, owner, name))
 
     def cancel(self, owner: str, name: str) -> None:
         event = self._set.pop((owner, name), None)

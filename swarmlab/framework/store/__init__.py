@@ -43,6 +43,7 @@ from swarmlab.framework.store.store import (
     Store,
 )
 from swarmlab.framework.store.transaction import Applied, apply, apply_changes, diff_snapshots
+from swarmlab.framework.store.virtual_store import VirtualStore
 
 __all__ = [
     "EMPTY",
@@ -77,6 +78,7 @@ __all__ = [
     "ReferencesSecret",
     "Snapshot",
     "Store",
+    "VirtualStore",
     "apply",
     "apply_changes",
     "apply_entry",

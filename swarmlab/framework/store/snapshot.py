@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import filterfalse
 from typing import Any, Generic, TypeVar, cast
 
 from swarmlab import api
@@ -142,8 +143,7 @@ def _with(bucket: Bucket, members: list[str]) -> Bucket:
 
 def _without(bucket: Bucket, members: list[str]) -> Bucket | None:
     if not isinstance(bucket, LargeIdSet):
-        gone = set(members)
-        return tuple(member for member in bucket if member not in gone) or None
+        return tuple(filterfalse(set(members).__contains__, bucket)) or None
     left = bucket.members.with_changes({}, members)
     # Half of the limit, so that a bucket near the limit does not change its form with every update.
     return LargeIdSet(left) if len(left) > FLAT // 2 else tuple(sorted(left)) or None
@@ -196,13 +196,16 @@ class Snapshot:
         return cast("T | None", self._tables[kind].objects.get(object_id))
 
     def node(self, node_id: api.NodeId) -> api.Node | None:
-        return cast("api.Node | None", self._tables[api.Node].objects.get(node_id))
+        found: api.Node | None = self._tables[api.Node].objects.get(node_id)
+        return found
 
     def service(self, service_id: api.ServiceId) -> api.Service | None:
-        return cast("api.Service | None", self._tables[api.Service].objects.get(service_id))
+        found: api.Service | None = self._tables[api.Service].objects.get(service_id)
+        return found
 
     def task(self, task_id: api.TaskId) -> api.Task | None:
-        return cast("api.Task | None", self._tables[api.Task].objects.get(task_id))
+        found: api.Task | None = self._tables[api.Task].objects.get(task_id)
+        return found
 
     def network(self, network_id: api.NetworkId) -> api.Network | None:
         return cast("api.Network | None", self._tables[api.Network].objects.get(network_id))

@@ -85,6 +85,8 @@ class Committed(Event, frozen=True):
 
     view: Snapshot
     changes: tuple[api.Change, ...]
+    #: Whether it is known to have only the usual steps of tasks without a service; see `journal`.
+    is_routine: bool = False
 
 
 class ProposalResult(api.Value, frozen=True, gc=True):
@@ -244,7 +246,8 @@ class Store:
     ) -> None:
         self._proposer = proposer
         self._clock = clock
-        self._view = snapshot
+        #: The committed state.
+        self.view = snapshot
         self._head = snapshot
         self._on_commit = on_commit
         self._history = CommitHistory(history, snapshot.version)
@@ -253,11 +256,6 @@ class Store:
         self._notifications: deque[Callable[[], None]] = deque()
         self._is_notifying = False
         self._closed = False
-
-    @property
-    def view(self) -> Snapshot:
-        """The committed state."""
-        return self._view
 
     def propose(self, changes: api.Changes, done: Callable[[ProposalResult], None]) -> None:
         """Commit `changes`. `done` is called exactly once, after the subscribers have received the commit.
@@ -290,9 +288,10 @@ class Store:
         results: list[ProposalResult] = []
         self.propose(changes, results.append)
         [result] = results
-        error = result.error or next((refused.error for refused in result.refused), None)
-        if error is not None:
-            raise error
+        if result.error is not None:
+            raise result.error
+        if result.refused:
+            raise result.refused[0].error
 
     def _entries(self, changes: api.Changes) -> tuple[list[Entry], tuple[api.RejectedGroup, ...]]:
         now = self._clock()
@@ -321,8 +320,8 @@ class Store:
         assert step.entry is not None
         self._steps.popleft()
         step.is_settled = True
-        before, self._view = self._view, step.entry.view
-        before.clear_caches(self._view)
+        before, self.view = self.view, step.entry.view
+        before.clear_caches(self.view)
         self._announce(Committed(step.entry.view, step.entry.changes))
         proposal = step.proposal
         proposal.committed = step.entry.version
@@ -336,7 +335,7 @@ class Store:
         failed = [self._steps.pop() for _ in range(len(self._steps) - place)]
         failed.reverse()
         before = next((earlier.entry for earlier in reversed(self._steps) if earlier.entry is not None), None)
-        self._head = before.view if before is not None else self._view
+        self._head = before.view if before is not None else self.view
         definite = isinstance(error, DEFINITE)
         for later in failed:
             later.is_settled = True
@@ -358,7 +357,7 @@ class Store:
         if proposal.ended:
             return
         proposal.ended = True
-        version = self._view.version if proposal.committed is None else proposal.committed
+        version = self.view.version if proposal.committed is None else proposal.committed
         if error is not None and proposal.committed is not None:
             error = api.ProposalUnknown(f"only a part was committed, up to version {version}: {error}")
         result = ProposalResult(version, proposal.refused, error)
@@ -395,11 +394,11 @@ class Store:
         Raises:
             StateError: The bytes are damaged, or not the entry that follows the current version. Nothing changes then.
         """
-        before = self._view
+        before = self.view
         view, changes = apply_entry(before, data)
         if self._steps:
             self._fail(self._steps[0], api.ProposalUnknown(f"version {view.version} was committed by another manager"))
-        self._view = self._head = view
+        self.view = self._head = view
         before.clear_caches(view)
         self._announce(Committed(view, changes))
         self._notify()
@@ -410,14 +409,14 @@ class Store:
         Only for a store whose proposer commits at once: nothing may be under way.
         """
         assert not self._steps, "a store that follows another cluster has no proposals under way"
-        before, version = self._view, api.Version(self._view.version + 1)
+        before, version = self.view, api.Version(self.view.version + 1)
         stamped = tuple(
             replace(change, object=replace(change.object, meta=replace(change.object.meta, version=version)))
             for change in changes
         )
-        self._view = self._head = apply_changes(before, stamped, version.index)
-        before.clear_caches(self._view)
-        self._announce(Committed(self._view, stamped))
+        self.view = self._head = apply_changes(before, stamped, version.index)
+        before.clear_caches(self.view)
+        self._announce(Committed(self.view, stamped))
         self._notify()
 
     def watch(self, since: int | None, deliver: Callable[[Committed], None]) -> CommitSubscription:
@@ -428,7 +427,7 @@ class Store:
         Raises:
             OutOfSequence: The history does not reach back to `since`, or the store has not reached it yet.
         """
-        past = [] if since is None else self._history.since(since, self._view.version)
+        past = [] if since is None else self._history.since(since, self.view.version)
         subscription = CommitSubscription(deliver, past[0][0] - 1 if past else self._history.sequence)
         was_notifying, self._is_notifying = self._is_notifying, True
         try:
@@ -447,8 +446,8 @@ class Store:
         """
         if self._steps:
             self._fail(self._steps[0], api.ProposalUnknown("the store was restored meanwhile"))
-        changes = diff_snapshots(self._view, snapshot)
-        self._view = self._head = snapshot
+        changes = diff_snapshots(self.view, snapshot)
+        self.view = self._head = snapshot
         self._announce(Committed(snapshot, changes), continues=False)
         self._notify()
         return changes

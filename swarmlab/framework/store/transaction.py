@@ -161,6 +161,8 @@ def apply(
         Unsupported: An extension would be changed.
         Precondition: An extension that still has resources would be deleted.
     """
+    if not groups:
+        return assign_tasks(Applied(snapshot, (), ()), assignments, 0, now, version)
     work = _Transaction(snapshot, now, version)
     refused = work.apply_groups(groups)
     changes = work.changes()
@@ -299,7 +301,7 @@ class _Transaction:
             self._rename(draft, obj, "", name_key(obj))
         stamped = _replace(obj, meta=self._metas.get(self._now) or self._meta(self._now))
         self._put(draft.created, key, obj.meta.version.index)
-        self._put(draft.touched, key, _change(old, stamped))
+        self._put(draft.touched, key, to_change(old, stamped))
 
     def _update(self, obj: api.StoreObject) -> None:
         # Hot path: a scheduling round updates up to a hundred thousand tasks. So this avoids calls if it can.
@@ -337,7 +339,7 @@ class _Transaction:
             self._check_unused(current)
         if draft.unique:
             self._rename(draft, current, name_key(current), "")
-        self._put(draft.touched, key, _change(old, None))
+        self._put(draft.touched, key, to_change(old, None))
 
     def _draft(self, kind: type[api.StoreObject]) -> _TableDraft:
         draft = self._drafts.get(kind)
@@ -400,7 +402,7 @@ class _Transaction:
         return tuple(changes)
 
 
-def _change(old: Any, new: Any) -> api.Change | None:
+def to_change(old: Any, new: Any) -> api.Change | None:
     """Return the change from `old` to `new`, or None if the object did not exist before and does not exist now."""
     if old is None:
         return None if new is None else api.Change(_CREATED, new)

@@ -87,6 +87,11 @@ class Allocator:
         self._waiting: dict[api.ServiceId, dict[api.TaskId, None]] = {}
         self._proposals.reset()
 
+    @property
+    def ignores_routine(self) -> bool:
+        """See `Component`."""
+        return not (self._held or self._has_work())
+
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         match event:
             case BecameLeader(view):
@@ -298,10 +303,13 @@ class Allocator:
 
     # --- allocation
 
+    def _has_work(self) -> bool:
+        queued = self._networks or self._services or self._tasks or self._nodes or self._to_delete
+        return bool(queued) or self._new_ingress is not None
+
     def _allocate(self, now: api.Instant) -> Sequence[Effect]:
         """Propose all allocations that are possible now, unless a proposal is under way."""
-        has_work = self._networks or self._services or self._tasks or self._nodes or self._to_delete
-        if self._proposals.is_busy or not (has_work or self._new_ingress is not None):
+        if self._proposals.is_busy or not self._has_work():
             return []
         records: list[Effect] = []
         changed: list[tuple[str, api.Network | api.Service | api.Task | api.Node]] = []

@@ -55,6 +55,7 @@ class TaskReaper:
     """
 
     name = "reaper"
+    ignores_routine = True
 
     def __init__(self) -> None:
         self._proposals: ProposalQueue[api.TaskId] = ProposalQueue()
@@ -302,6 +303,7 @@ class ConstraintEnforcer:
     """
 
     name = "enforcer"
+    ignores_routine = True
 
     def __init__(self) -> None:
         self._view = EMPTY

@@ -46,6 +46,11 @@ class DataKeeper:
         for service in view.services():
             self._add_service(service)
 
+    @property
+    def ignores_routine(self) -> bool:
+        """See `Component`."""
+        return not (self._slots or self._needs_sweep)
+
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:

@@ -88,6 +88,11 @@ class Orchestrator(ABC):
         #: Event records that follow from commits.
         self._records: list[Record] = []
 
+    @property
+    def ignores_routine(self) -> bool:
+        """See `Component`."""
+        return not (self._own or self._records or self._is_marked())
+
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:

@@ -246,7 +246,7 @@ class RunTimeCounter:
         self._reset(EMPTY)
 
     def _reset(self, view: Snapshot) -> None:
-        self._view = view
+        self._view, self._is_counting = view, is_counting(view)
         self._proposals.reset()
         #: Runs and moves that are not stored yet.
         self._runs: list[EndedRun] = []
@@ -255,11 +255,13 @@ class RunTimeCounter:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
-            case Committed(view, changes):
-                self._view = view
-                if not (self._host.reads_run_times or is_counting(view)):
+            case Committed():
+                self._view = event.view
+                if not event.is_routine:
+                    self._is_counting = is_counting(event.view)
+                if not (self._host.reads_run_times or self._is_counting):
                     return ()
-                runs, moves = find_runs(view, changes, now)
+                runs, moves = find_runs(event.view, event.changes, now)
                 self._runs += runs
                 self._moves += moves
             case BecameLeader(view):

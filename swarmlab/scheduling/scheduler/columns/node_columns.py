@@ -292,7 +292,8 @@ class NodeColumns:
                 else:
                     stays = occupies_node(new)
                 if old is None:
-                    created.append(new)
+                    if new.service_id:
+                        created.append(new)
                 elif type(old) is api.Task and old.node_id and occupies_node(old):
                     if stays and _has_same_load(old, new):
                         continue

@@ -1,0 +1,47 @@
+"""The store of a simulation."""
+
+from collections.abc import Callable
+from functools import partial
+
+from swarmlab import api
+from swarmlab.framework.store.journal import LazySnapshot, TaskJournal
+from swarmlab.framework.store.snapshot import Snapshot
+from swarmlab.framework.store.store import Committed, ImmediateProposer, ProposalResult, Store
+from swarmlab.framework.store.transaction import apply
+
+
+class VirtualStore(Store):
+    """A store without a log and a history, so no proposal is ever in flight. Routine commits go to a journal.
+
+    While it has a subscription, it makes only ordinary commits.
+    """
+
+    _on_commit: Callable[[Committed], None]
+
+    def __init__(
+        self, clock: Callable[[], api.Instant], snapshot: Snapshot, on_commit: Callable[[Committed], None]
+    ) -> None:
+        super().__init__(ImmediateProposer(), clock, snapshot, on_commit, history=0)
+        self._journal = TaskJournal(snapshot)
+
+    def propose(self, changes: api.Changes, done: Callable[[ProposalResult], None]) -> None:
+        if self._subscriptions or self._closed:
+            super().propose(changes, done)
+            return
+        before, now = self.view, self._clock()
+        if type(before) is not LazySnapshot:
+            self._journal = TaskJournal(before)
+        elif self._journal.is_spent:
+            self._journal = TaskJournal(before.build())
+        view: Snapshot
+        refused: tuple[api.RejectedGroup, ...] = ()
+        if routine := self._journal.apply(changes, now):
+            view, changed = routine
+        else:
+            view, changed, refused = apply(before, changes.groups, now, before.version + 1, changes.assignments)
+            before.clear_caches(view)
+        if changed:
+            self.view = self._head = view
+            self._notifications.append(partial(self._on_commit, Committed(view, changed, bool(routine))))
+        self._notifications.append(partial(done, ProposalResult(view.version, refused)))
+        self._notify()
