@@ -91,6 +91,11 @@ def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count:
     return _first(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
 
 
+def has_room(capacity: Ints) -> bool:
+    """Return `capacity.any()`, in a third of the time."""
+    return len(capacity) > 0 and capacity.item(capacity.argmax()) > 0
+
+
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:
     """Return the node with room that has the lowest keys, then the lowest index; None if no node has room.
 

@@ -40,6 +40,7 @@ from swarmlab.plugin.hosting.registry import (
 )
 from swarmlab.plugin.hosting.result_forms import check_type, fill_undefined, find_refused, to_scores
 from swarmlab.plugin.hosting.round_pause import RoundPause
+from swarmlab.plugin.hosting.shortcuts import StrategyTraits
 from swarmlab.plugin.hosting.slow_hooks import TIMED_HOOKS, SlowHooks
 from swarmlab.plugin.hosting.validation import (
     call_located,
@@ -81,6 +82,8 @@ class HookCalls:
     recall: Callable[[HookFunction, Group, ClusterView, Callable[[], Any]], Any] | None = None
     #: The time limit of the running live round, while its groups are placed.
     pause: RoundPause | None = None
+    #: Those of the strategy that has placed last.
+    _traits: StrategyTraits | None = None
 
     def __init__(self, caller: PluginCaller, registry: PluginRegistry) -> None:
         self.caller = caller
@@ -107,6 +110,13 @@ class HookCalls:
     def hooks(self) -> HookImplementations:
         """Hook implementations of the plugins in use, and their options."""
         return self.registry.hooks
+
+    def traits_of(self, strategy: Strategy) -> StrategyTraits:
+        """Return the traits of a strategy with the plugins in use."""
+        traits, hooks = self._traits, self.registry.hooks
+        if traits is None or traits.strategy is not strategy or traits.hooks is not hooks:
+            traits = self._traits = StrategyTraits(strategy, hooks)
+        return traits
 
     def replace_plugins(self, other: Self, names: Iterable[str]) -> None:
         """Use the plugins of `other` from the next decision on, and reset the circuit breakers of `names`."""
@@ -274,9 +284,9 @@ class HookCalls:
     @property
     def has_observers(self) -> bool:
         """Whether `observe` reaches any plugin."""
-        return bool(
-            self.hooks.observers or (self.measuring_hosts and any(one.hooks.observers for one in self.measuring_hosts))
-        )
+        if self.registry.hooks.observers:
+            return True
+        return bool(self.measuring_hosts) and any(one.hooks.observers for one in self.measuring_hosts)
 
     def _call_rebalancer(self, hook: HookFunction, view: ClusterView, trigger: Trigger) -> Moves:
         """Return the validated moves of one implementation of `swarmlab_rebalance`; none if it fails."""

@@ -196,6 +196,8 @@ class HookImplementations:
         self.metrics = by_hook["swarmlab_metrics"]
         self.measures = by_hook["swarmlab_measure"]
         self.powers = by_hook["swarmlab_power"]
+        #: Whether each plugin with affinity terms declares that it has none for a group without labels.
+        self.terms_need_labels = all(getattr(plugins[one.plugin], "_needs_labels", False) for one in self.affinities)
 
     def without(self, hook: str) -> "HookImplementations":
         """Return a copy without the implementations of one hook."""

@@ -55,7 +55,7 @@ from swarmlab.plugin.hosting.registry import (
     reset_strategy,
 )
 from swarmlab.plugin.hosting.result_forms import check_type
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, find_shortcuts
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.plugin.hosting.stepwise import StepwisePlanner
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.hosting.validation import (
@@ -342,7 +342,7 @@ class Host(HookCalls):
         """Which plans of the cluster's strategy may be left out; None: none."""
         if self.real_time or self.registry.pools or self.evaluator is not NO_EVALUATION:
             return None
-        return find_shortcuts(type(self.strategy), self.hooks)
+        return self.traits_of(self.strategy).shortcuts
 
     def plan_groups(
         self, groups: Sequence[Group], view: ClusterView, priorities: Mapping[str, int] | None = None
@@ -365,6 +365,8 @@ class Host(HookCalls):
         self, groups: Sequence[Group], priorities: Mapping[str, int] | None = None
     ) -> list[tuple[Strategy, list[Group]]]:
         """Return the groups by strategy, in the order in which they are placed."""
+        if len(groups) == 1:
+            return [(self.registry.select(groups[0]).strategy, [*groups])]
         parts: dict[tuple[int, Strategy], list[Group]] = {}
         for group in groups:
             priority = priorities.get(group.id, group.priority) if priorities else group.priority
@@ -431,25 +433,22 @@ class Host(HookCalls):
         self, strategy: Strategy, groups: Sequence[Group], view: ClusterView, arguments: Mapping[str, Any] | None
     ) -> Plan | None:
         """Return the strategy's validated plan; None if it fails."""
-        return self._call_strategy(
-            strategy,
-            lambda: self._keep_retry(
-                StepwisePlanner(self, strategy, is_trial=arguments is None).plan(groups, view), view
-            ),
-            "place",
-            None,
-            timeout=self.caller.timeout_of(strategy),
-            arguments=arguments,
-        )
 
-    def _keep_retry(self, plan: Plan, view: ClusterView) -> Plan:
-        """Store the plan's request for a round, and return the plan. Raises InvalidResult if time nearly stands."""
-        if plan.retry_at is not None:
-            self._quick_retries = self._quick_retries + 1 if plan.retry_at - view.now < api.MILLISECOND else 0
-            if self._quick_retries > MOST_QUICK_TURNS:
-                raise InvalidResult(f"retry_at was less than 1 ms ahead {MOST_QUICK_TURNS:,} times; it is nanoseconds")
-            self._request_round(plan.retry_at)
-        return plan
+        def work() -> Plan:
+            plan = StepwisePlanner(self, strategy, is_trial=arguments is None).plan(groups, view)
+            if plan.retry_at is not None:
+                self._keep_retry(plan.retry_at, view.now)
+            return plan
+
+        timeout = None if self.caller.deadlines is None else self.caller.timeout_of(strategy)
+        return self._call_strategy(strategy, work, "place", None, timeout=timeout, arguments=arguments)
+
+    def _keep_retry(self, at: float, now: api.Instant) -> None:
+        """Store a plan's request for a round. Raises InvalidResult if time nearly stands."""
+        self._quick_retries = self._quick_retries + 1 if at - now < api.MILLISECOND else 0
+        if self._quick_retries > MOST_QUICK_TURNS:
+            raise InvalidResult(f"retry_at was less than 1 ms ahead {MOST_QUICK_TURNS:,} times; it is nanoseconds")
+        self._request_round(at)
 
     def think(self, groups: Sequence[Group], view: ClusterView, called: set[Strategy] | None = None) -> DeferredGroups:
         """Return the groups that their strategies plan in the background; none if a strategy fails.

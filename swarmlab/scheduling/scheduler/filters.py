@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     room_of,
     split_device_request,
 )
+from swarmlab.plugin.filling import has_room
 from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
 from swarmlab.scheduling.facts.constraint import (
     DRIVERS,
@@ -89,6 +90,14 @@ def fits_one(group: Group, table: BranchNodeTable) -> Ints:
     for refusal in _task_refusals(group, table):
         suits = suits & ~refusal.mask
     return common.capacity if suits is common.suitable else read_only(suits.astype(np.int64))
+
+
+def lacks_only_resources(group: Group, table: BranchNodeTable) -> bool:
+    """Return whether `refusals` has each node for a lack of resources, and none for another reason."""
+    common = _common_refusals(group, table)
+    if common.unready or common.unsuitable or _task_refusals(group, table) or not table.base.n:
+        return False
+    return not has_room(fits_one(group, table))
 
 
 def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) -> Ints:

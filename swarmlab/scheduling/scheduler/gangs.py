@@ -45,10 +45,10 @@ def plan_with_gangs(
         if group.job:
             units.setdefault(("job", group.job), []).append(group)
     gangs: dict[str, list[Group]] = {}
-    for group in requested if host.hooks.gangs else ():
+    for group in requested if host.registry.hooks.gangs else ():
         if name := host.gang(group):
             gangs.setdefault(name, []).append(group)
-    units |= {(GANG, name): groups for name, groups in gangs.items()}
+            units[GANG, name] = gangs[name]
     groups = view.order_tied(requested)
     if not units:
         return _plan_singles(groups, view, host, pause)
@@ -75,12 +75,14 @@ def plan_with_gangs(
 
 def _plan_singles(groups: Sequence[Group], view: SchedulerView, host: Host, pause: RoundPause | None) -> GangPlan:
     """Return the plans for groups without a gang or a job."""
-    host.pause = None if view.has_followers else pause
+    host.pause = None if pause is None or view.has_followers else pause
     try:
-        parts = host.plan_groups(groups, view, view.inherit_priorities(groups))
+        parts = host.plan_groups(groups, view, view.inherit_priorities(groups) if len(groups) > 1 else None)
     finally:
         host.pause = None
-    return _until_retry(parts, view, pause.stopped if pause else ()) if host.hooks.filters else GangPlan(parts, {})
+    if len(groups) > 1 and host.hooks.filters:
+        return _until_retry(parts, view, pause.stopped if pause else ())
+    return GangPlan(parts, {})
 
 
 def _until_retry(parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]) -> GangPlan:

@@ -10,7 +10,6 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from itertools import filterfalse
 from operator import itemgetter
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,6 +22,8 @@ from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
 OBSERVED = "swarmlab.observed"
+#: Beginning of the id of a batch without a spec version.
+_ONE_OFF = "one-off:"
 
 # Read for every pending task: a name of the module is faster than one of the class.
 _PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
@@ -141,11 +142,12 @@ class PendingTasks:
                 unassigned.append(task)
                 if labels and REPLACES in labels:
                     successors.add(task.id)
-        return RoundTasks(
-            self._to_batches(unassigned, snapshot), self._to_batches(preassigned, snapshot), moving, ending, successors
-        )
+        with_nodes = self._to_batches(preassigned, snapshot) if preassigned else []
+        return RoundTasks(self._to_batches(unassigned, snapshot), with_nodes, moving, ending, successors)
 
     def _to_batches(self, tasks: Sequence[api.Task], snapshot: Snapshot | None) -> list[TaskBatch]:
+        if len(tasks) == 1 and not (only := tasks[0]).service_id:  # Most rounds of a simulation.
+            return [TaskBatch(_ONE_OFF + only.id, (only,), (only.id,))]
         groups = group_tasks(tasks)
         for key in [key for key in groups if key[0] and snapshot is not None and snapshot.service(key[0]) is None]:
             for task in groups.pop(key):
@@ -153,7 +155,7 @@ class PendingTasks:
         return to_batches(groups)
 
 
-class RoundTasks(NamedTuple):
+class RoundTasks(api.Value, frozen=True):
     """Pending tasks by what a round does with them."""
 
     #: They may go to any node.
@@ -170,7 +172,7 @@ class RoundTasks(NamedTuple):
 
 def name_batch(key: Key, oldest: api.Task) -> str:
     """Return the id of the batch of a group."""
-    return group_id(key[0], key[1]) if key[1] != NO_VERSION else f"one-off:{oldest.id}"
+    return group_id(key[0], key[1]) if key[1] != NO_VERSION else _ONE_OFF + oldest.id
 
 
 def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:

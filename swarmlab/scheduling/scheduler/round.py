@@ -5,7 +5,7 @@ room is handed out twice. Every task takes the same path: `steps` orders it, `cl
 reserved for it, `placer` assigns it, and `refusals` says what follows if that fails. `RoundChanges` has the results.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from swarmlab import api
 from swarmlab.plugin import Host
@@ -15,6 +15,7 @@ from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
+from swarmlab.scheduling.scheduler.filters import RESOURCES
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks
 from swarmlab.scheduling.scheduler.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.refusals import (
@@ -27,27 +28,30 @@ from swarmlab.scheduling.scheduler.refusals import (
     find_tasks_to_stop,
 )
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges, StaysPending
-from swarmlab.scheduling.scheduler.steps import DataReturn, RoundStep, Stage, StepQueue
+from swarmlab.scheduling.scheduler.steps import DataReturn, RoundStep, Stage, StepQueue, are_all_new
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
 class SchedulingRound:
     """One scheduling round: all decisions on one view."""
 
+    #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
+    retry_after: api.Duration | None = None
+    #: When the first limited wait for data ends; None if there is none.
+    retry_at: api.Instant | None = None
+    #: As `StepPlacer.deferred`.
+    deferred: tuple[str, ...] = ()
+    #: Whether the time of the round was over. Then no round may begin before `retry_after`.
+    is_paused = False
+    #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
+    awaits_placement = False
+
     def __init__(self, columns: NodeColumns, view: SchedulerView, host: Host, history: DecisionHistory | None) -> None:
         view.begin_round()
         self.changes = RoundChanges(columns, view, host, history)
-        #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
-        self.retry_after: api.Duration | None = None
-        #: When the first limited wait for data ends; None if there is none.
-        self.retry_at: api.Instant | None = None
-        #: As `StepPlacer.deferred`.
-        self.deferred: tuple[str, ...] = ()
-        #: Whether the time of the round was over. Then no round may begin before `retry_after`.
-        self.is_paused = False
-        #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
-        self.awaits_placement = False
-        self._host, self._blocked, self._delays = host, list[NeedsStop](), list[api.Duration]()
+        self._host = host
+        self._blocked: list[NeedsStop] = []
+        self._delays: list[api.Duration] = []
 
     def decide(self, pending: PendingTasks, deferred: Collection[str] = (), backlog: Backlog | None = None) -> None:
         """Decide about all pending tasks. Jobs are left to the queue, if the host has one.
@@ -57,6 +61,21 @@ class SchedulingRound:
         """
         changes = self.changes
         tasks, backlog = self._list_tasks(pending, backlog)
+        if deferred or not are_all_new(tasks, changes.view, self._host):
+            self._decide_in_stages(tasks, pending, deferred, backlog)
+            return
+        step, before = RoundStep(Stage.NEW, tasks.unassigned), changes.view
+        placer = StepPlacer(changes, self._host, deferred)
+        if unplaced := self._plan(step, placer, backlog):
+            for outcome in self._judge(unplaced, RefusalRules(step, changes.view, before, {}, {}), pending):
+                assert isinstance(outcome, StaysPending), "a new task without data can only wait"
+                self._leave_pending(outcome, pending)
+        self._set_next_round(placer)
+
+    def _decide_in_stages(
+        self, tasks: RoundTasks, pending: PendingTasks, deferred: Collection[str], backlog: Backlog | None
+    ) -> None:
+        changes = self.changes
         changes.end_tasks(tasks.ending)
         claims = Claims(changes, self._host)
         steps = StepQueue(tasks, changes, self._host, claims.predecessors)
@@ -64,15 +83,29 @@ class SchedulingRound:
         for step in filter(placer.admit, steps):
             with claims.open_to(step) as closed:
                 unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
-                self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
                 rules = RefusalRules(step, changes.view, closed, claims.predecessors, changes.displaced)
-                for each in filter(self._needs_reason, unplaced):
-                    for outcome in rules.judge(each):
-                        self._apply(outcome, pending, steps, claims)
+                for outcome in self._judge(unplaced, rules, pending):
+                    self._apply(outcome, pending, steps, claims)
         changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
         if steps.held_back:
             self._delays.append(api.SECOND)
         self._set_next_round(placer)
+
+    def _judge(
+        self, unplaced: list[UnplacedTasks], rules: RefusalRules, pending: PendingTasks
+    ) -> Iterator[RefusalOutcome]:
+        if rules.step.stage is Stage.NEW and not self.changes.records_reasons:
+            unplaced = [each for each in unplaced if not self._keeps_reason(each, pending)]
+        self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
+        for each in filter(self._needs_reason, unplaced):
+            yield from rules.judge(each)
+
+    def _keeps_reason(self, unplaced: UnplacedTasks, pending: PendingTasks) -> bool:
+        """Return whether the tasks have a text, and still wait for resources alone. Nothing follows from that."""
+        group, batch, _, shortage = unplaced
+        if shortage or not batch.tasks[-1].status.err or pending.code_of(batch.names[0]) != RESOURCES:
+            return False
+        return self.changes.view.lacks_only_resources(group)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
         """Return the tasks, and the backlog if that has further ones. Successors are ordered among all tasks."""
@@ -87,7 +120,7 @@ class SchedulingRound:
         return pending.for_round(snapshot=snapshot), None
 
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
-        if not (step.stage is Stage.NEW and backlog):
+        if not (backlog and step.stage is Stage.NEW):
             return placer.plan(step)
         backlog.add(step.batches, self.changes.view.snapshot)
         offers = backlog.offer(self._host.shortcuts, lambda: self.changes.view.table)
@@ -111,10 +144,7 @@ class SchedulingRound:
     def _apply(self, outcome: RefusalOutcome, pending: PendingTasks, steps: StepQueue, claims: Claims) -> None:
         match outcome:
             case StaysPending():
-                is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
-                news = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
-                pending.set_codes(news.list_codes())
-                self.changes.leave_pending(outcome)
+                self._leave_pending(outcome, pending)
             case Claim():
                 claims.add(outcome)
             case DataReturn(task):
@@ -131,6 +161,12 @@ class SchedulingRound:
                 self.retry_at = min(self.retry_at or at, at)
             case TriesLater():
                 self._delays.append(api.SECOND)
+
+    def _leave_pending(self, outcome: StaysPending, pending: PendingTasks) -> None:
+        is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
+        news = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
+        pending.set_codes(news.list_codes())
+        self.changes.leave_pending(outcome)
 
     def _set_next_round(self, placer: StepPlacer) -> None:
         self.deferred, self.retry_after = tuple(placer.deferred), min(self._delays + placer.delays, default=None)

@@ -73,8 +73,9 @@ class RoundChanges:
         self._host = host
         #: None: no reasons are recorded, and a task without a node keeps the text of its first one.
         self._history = history
-        self._now = view.now
-        self._node_ids = view.table.base.node_rows.names
+        #: Whether the reasons of decisions are stored.
+        self.records_reasons = history is not None
+        self._now, self._node_ids = view.table.base.now, view.table.base.node_rows.names
         #: One group of actions for each task that gets more than a node.
         self.actions: list[tuple[api.Action, ...]] = []
         self.assignments: list[api.TaskAssignments] = []
@@ -90,11 +91,6 @@ class RoundChanges:
         self.placed: list[tuple[Sequence[api.TaskId], Sequence[api.NodeId]]] = []
         #: {task that cannot return to its data: that node, and why not}
         self.displaced: dict[api.TaskId, tuple[api.NodeId, str]] = {}
-
-    @property
-    def records_reasons(self) -> bool:
-        """Whether the reasons of decisions are stored."""
-        return self._history is not None
 
     def to_changes(self) -> api.Changes:
         """Return the decisions as changes of the store."""
@@ -233,7 +229,7 @@ class RoundChanges:
                 record = record_placement(self.view, offered, placement, self._host, strategy)
             self._history.add(record if record is None or proof is None else record.with_proof(proof), names)
         devices: DeviceChoice = self.view.table.choose_devices(group, placement) if group.reservation.devices else {}
-        self.view = self.view.after(placement)
+        self.view = self.view.after(placement) if strategy is None else self.view.after_checked(placement)
         nodes = self._node_ids[places].tolist()
         if missing := self._host.find_missing_rules(group):
             tasks = tuple(_with_label(task, UNCHECKED, ",".join(missing)) for task in tasks)

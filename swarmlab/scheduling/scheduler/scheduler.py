@@ -160,8 +160,8 @@ class Scheduler:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Handle a commit, a timer, the end of a proposal or the start of a leader term."""
         match event:
-            case Committed(view, changes):
-                return self._on_commit(view, changes, now)
+            case Committed():
+                return self._on_commit(event.view, event.changes, now)
             case TimerFired(name) if name == TICK:
                 self._deadline = None
                 self._dirty |= self._strategy_busy
@@ -358,7 +358,9 @@ class Scheduler:
         for service, version, node in self._columns.apply_commit(view, others, assigned):
             effects.append(Record("faulty", {"service": service, "version": version, "node": node}))
         self._view = view
-        return [*effects, *self._schedule_round(now)]
+        if self._dirty:
+            effects += self._schedule_round(now)
+        return effects
 
     def _placement_may_help(self) -> bool:
         """Return whether an affinity term or a plugin may accept a pending task once another one has its node."""
@@ -414,7 +416,7 @@ class Scheduler:
 
     def _schedule_round(self, now: api.Instant) -> Sequence[Effect]:
         """Set the timer of the next round, if one is needed."""
-        if not self._dirty or self._proposals.is_busy or not (len(self._pending_tasks) or self._has_elastic_jobs()):
+        if not self._dirty or self._proposals.is_busy or not (self._pending_tasks.tasks or self._has_elastic_jobs()):
             return ()
         if self._debounce <= 0:
             return self._round(now)
@@ -437,7 +439,7 @@ class Scheduler:
                 self._on_round(now, tuple(batch.id for batch in self._pending_tasks.for_round().unassigned), None)
             return ()
         self._dirty = False
-        if not len(self._pending_tasks) and not self._has_elastic_jobs():
+        if not self._pending_tasks.tasks and not self._has_elastic_jobs():
             self.next_turn = None
             if self._queue is not None:
                 self._queue.next_turn = None  # It has no turn while no job waits.
@@ -446,7 +448,8 @@ class Scheduler:
         scheduling_round = SchedulingRound(self._columns, view, self._host, self._decision_history)
         started = self._host.caller.now_if_timed()
         timers = self._decide(scheduling_round)
-        self._host.caller.record_duration("", "round", started)
+        if started is not None:
+            self._host.caller.record_duration("", "round", started)
         if self._on_round is not None:
             self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
         effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host), *timers]
@@ -487,7 +490,7 @@ class Scheduler:
 
     def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""
-        if not self._host.hooks.usages:
+        if not self._host.registry.hooks.usages:
             return ()
         was, self._stale = self._stale, view.stale_nodes()
         lost, found = sorted(self._stale - was), sorted(was - self._stale)

@@ -21,6 +21,7 @@ from swarmlab.scheduling.scheduler.columns.demand import job_of, list_stopping
 from swarmlab.scheduling.scheduler.pending_tasks import RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Beginning of the id of a group whose only task returns to its data.
 RETURN_GROUP = f"{DATA}:"
@@ -68,6 +69,17 @@ class RoundStep(NamedTuple):
     returns: Mapping[api.TaskId, DataReturn] = {}
     #: Tasks that will follow to the same nodes, since they mount the same volumes.
     followers: Sequence[TaskBatch] = ()
+
+
+def are_all_new(tasks: RoundTasks, view: SchedulerView, host: Host) -> bool:
+    """Return whether a round has no claims, and no step but that of `Stage.NEW` with all its tasks."""
+    if tasks.preassigned or tasks.moving or tasks.ending or tasks.successors or view.replaced_tasks:
+        return False
+    for batch in tasks.unassigned:
+        container = batch.tasks[0].spec.container
+        if container is not None and container.mounts:
+            return False
+    return not (host.registry.hooks.queues or host.registry.hooks.gangs)
 
 
 class StepQueue:

@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     Move,
     MoveRules,
     Moves,
+    NodeTable,
     Placement,
     Plan,
     Refusals,
@@ -49,16 +50,6 @@ from swarmlab.scheduling.scheduler.view_state import SharedViewState
 class SchedulerView(PlacementRules):
     """One branch of the cluster. Its caches live as long as the branch."""
 
-    __slots__ = (
-        "_added",
-        "_group_caches",
-        "_last_step",
-        "_moved_tasks",
-        "_root",
-        "_table",
-        "branch",
-    )
-
     def __init__(
         self,
         root: "SharedViewState[SchedulerView]",
@@ -70,6 +61,8 @@ class SchedulerView(PlacementRules):
     ) -> None:
         self._root = root
         self._table = root.table if table is None and last_step is None else table
+        if self._table is not None:
+            self.table = self.nodes = self._table
         #: The step that leads to this branch, until its table is computed.
         self._last_step = last_step
         self._moved_tasks = moved_tasks
@@ -79,11 +72,14 @@ class SchedulerView(PlacementRules):
         self._added = added
         self._group_caches = {}
 
-    @property
+    @cached_property
     def table(self) -> BranchNodeTable:
-        if self._table is None:
-            self._table = self._compute_table()
+        self._table = self._compute_table()
         return self._table
+
+    @cached_property
+    def nodes(self) -> NodeTable:
+        return self.table
 
     def with_step(
         self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
@@ -94,6 +90,10 @@ class SchedulerView(PlacementRules):
 
     def after_steps(self, placement: Placement) -> "SchedulerView":
         self._root.stepwise.add(placement)
+        return self._after_placement(placement, is_checked=True)
+
+    def after_checked(self, placement: Placement) -> "SchedulerView":
+        """Return the branch after a placement of a validated plan."""
         return self._after_placement(placement, is_checked=True)
 
     def is_stepwise(self, placement: Placement) -> bool:
@@ -229,6 +229,8 @@ class SchedulerView(PlacementRules):
             if is_checked
             else self._number_after(root.groups[placement.group], placement)
         )
+        if is_checked and branches.notes is None:  # After the last placement of a round, nothing reads the table.
+            return SchedulerView(root, None, number, self._moved_tasks, added, BranchStep(self, placement))
         view = SchedulerView(root, self._table_after(placement, self.table), number, self._moved_tasks, added)
         if branches.notes is not None:
             branches.notes.on_step(BranchStep(self, placement), view)

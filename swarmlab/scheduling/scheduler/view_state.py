@@ -40,6 +40,17 @@ _SERIALS = itertools.count(1)
 class SharedViewState(Generic[View]):
     """State that all branches of one view share."""
 
+    #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.
+    is_of_round = False
+    #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
+    closed_nodes: Callable[[Group], list[Refusals]] | None = None
+    lasting_measures = 0
+    move_rules = MoveRules()
+    #: No node takes a group for which the rule of a plugin fails: a move can wait.
+    needs_all_rules = False
+    find_targets: Callable[[View, TaskView], EqualTargets] | None = None
+    batched: tuple[Group, ...] = ()
+
     def __init__(
         self,
         base: BaseColumns,
@@ -60,7 +71,6 @@ class SharedViewState(Generic[View]):
         self.followers: dict[str, list[FollowingGroup]] = {}
         self.task_views: dict[api.TaskId, TaskView] = {}
         self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
-        self.batched: tuple[Group, ...] = ()
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
         self.counting_rules: dict[api.ServiceId, bool] = {}
@@ -69,20 +79,14 @@ class SharedViewState(Generic[View]):
         self.table = BranchNodeTable.of(base)
         #: {(percentile, window): usage computed from the samples}
         self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
-        #: Stored here, since every branch reads them.
-        self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
-        self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
-        self.has_filters = bool(host.hooks.filters)
-        #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.
-        self.is_of_round = False
-        #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
-        self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
-        self.lasting_measures = 0
         self.missing_services: list[str] = []
-        self.move_rules = MoveRules()
-        #: No node takes a group for which the rule of a plugin fails: a move can wait.
-        self.needs_all_rules = False
-        self.find_targets: Callable[[View, TaskView], EqualTargets] | None = None
+        hooks = host.registry.hooks
+        #: Stored here, since every branch reads them.
+        self.has_limits, self.has_affinity = hooks.limits, hooks.affinities
+        self.has_usage = bool(hooks.usages or (host.usage_history and host.usage_history.samples))
+        self.has_filters = bool(hooks.filters)
+        #: Whether a group without labels is known to have no terms of its own.
+        self.terms_need_labels = hooks.terms_need_labels and host.caller.on_call is None
 
     @cached_property
     def serials(self) -> tuple[int, int, int]:
@@ -148,12 +152,9 @@ class SharedViewState(Generic[View]):
 
     @cached_property
     def depended_services(self) -> tuple[api.ServiceId, ...]:
-        by_terms = (service for service, owners in self.dependents.items() if owners != (service,))
+        dependents = self.affinity_index.find_dependents()
+        by_terms = (service for service, owners in dependents.items() if owners != (service,))
         return tuple(sorted({*self.base.pod_services.depended_services(), *by_terms}))
-
-    @cached_property
-    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
-        return self.affinity_index.find_dependents()
 
     @cached_property
     def constrained_services(self) -> Set[api.ServiceId]:

@@ -210,6 +210,6 @@ class TimedComponent:
             return self._inner.step(event, now)
         begin = time.perf_counter_ns()
         effects = self._inner.step(event, now)
-        if any(isinstance(effect, Propose) for effect in effects):
+        if Propose in map(type, effects):
             self._spans.append(time.perf_counter_ns() - begin)
         return effects

@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.api import node_takes_tasks
 from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import FAILURES
+from swarmlab.plugin import FAILURES, read_only
 from swarmlab.scheduling.facts.constraint import attribute_text, attribute_texts
 from swarmlab.scheduling.facts.node_losses import LossTimes, NodeLosses
 from swarmlab.scheduling.facts.task_states import SlotKey, host_ports, reservations, tasks_at
@@ -91,6 +91,7 @@ FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
 MAX_CACHED = 64
 
 _ASSIGNED, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.COMPLETE
+_FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 _REMOVED = api.ChangeKind.REMOVED
 #: (service, spec version)
 Kind = tuple[api.ServiceId, int]
@@ -104,26 +105,26 @@ class CopyOnWriteArray:
     def __init__(self, dtype: type[np.generic]) -> None:
         #: The present numbers, to read them.
         self.array: npt.NDArray[Any] = np.zeros(0, dtype)
-        self._shared = False
+        #: The argument and the result of `snapshot`, until the next write.
+        self._shared: tuple[NodeRows, npt.NDArray[Any]] | None = None
 
-    def snapshot(self) -> npt.NDArray[Any]:
-        """Return an immutable snapshot. The next write copies the array."""
-        self._shared = True
-        return self.array
+    def snapshot(self, nodes: "NodeRows") -> npt.NDArray[Any]:
+        """Return an immutable snapshot in the order of the node ids. The next write copies the array."""
+        if self._shared is None or self._shared[0] is not nodes:
+            self._shared = nodes, read_only(self.array[nodes.selector])
+        return self._shared[1]
 
     def writable(self) -> npt.NDArray[Any]:
         """Return the array for writing."""
-        if self._shared:
-            self.array = self.array.copy()
-            self._shared = False
+        if self._shared is not None:
+            self.array, self._shared = self.array.copy(), None
         return self.array
 
     def grow(self, capacity: int) -> None:
         """Extend the array to `capacity` rows."""
         grown = np.zeros(capacity, self.array.dtype)
         grown[: len(self.array)] = self.array
-        self.array = grown
-        self._shared = False
+        self.array, self._shared = grown, None
 
 
 class CategoricalColumn(CopyOnWriteArray):
@@ -168,6 +169,11 @@ class NodeRows(api.Value, frozen=True, eq=False):
     places: npt.NDArray[np.int64]
     #: Rows equal places: columns need no reordering.
     straight: bool
+    #: The fastest index that selects `rows`.
+    selector: npt.NDArray[np.int64] | slice
+    #: Columns with 0, and with False, for each node.
+    zeros: npt.NDArray[np.int32]
+    nowhere: npt.NDArray[np.bool_]
 
 
 class RepeatedFailure(NamedTuple):
@@ -245,7 +251,7 @@ class NodeColumns:
         self.failures: CopyOnWriteCounters[Kind] = CopyOnWriteCounters()
         self._failed: deque[tuple[api.Instant, Kind, int]] = deque()
         #: Slots that may have several live tasks: another task was there when one was created.
-        self._shared_slots: set[SlotKey] = set()
+        self.shared_slots: set[SlotKey] = set()
 
     # Changes of the store
 
@@ -264,8 +270,8 @@ class NodeColumns:
         for tasks in view.shared_slots():
             if _has_slot(tasks[0], view):
                 slots = Counter(_slot_key(task) for task in tasks if _is_live(task))
-                self._shared_slots.update(slot for slot, live in slots.items() if live > 1)
-                self._shared_slots.update(_slot_key(task) for task in tasks if _find_sharing_predecessor(task, view))
+                self.shared_slots.update(slot for slot, live in slots.items() if live > 1)
+                self.shared_slots.update(_slot_key(task) for task in tasks if _find_sharing_predecessor(task, view))
         self.version = view.version
 
     def apply_commit(
@@ -277,8 +283,9 @@ class NodeColumns:
         them.
         """
         removed: list[api.Task] = []
-        # Most have just been assigned, which needs no call.
-        added = [task for task in formerly_pending if task.status.state is _ASSIGNED or occupies_node(task)]
+        added: list[api.Task] = []
+        if formerly_pending:  # Most have just been assigned, which needs no call.
+            added = [task for task in formerly_pending if task.status.state is _ASSIGNED or occupies_node(task)]
         nodes: list[api.Change] = []
         created: list[api.Task] = []
         repeated: list[RepeatedFailure] = []
@@ -299,7 +306,7 @@ class NodeColumns:
                         continue
                     removed.append(old)
                     # A task that was requested to stop, or whose node was lost before, says nothing about the node.
-                    if new.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED) and is_active(new):
+                    if new.status.state in _FAILED and is_active(new):
                         repeated += self._record_failure(new, view)
                 if stays:
                     added.append(new)
@@ -310,11 +317,13 @@ class NodeColumns:
                     self.pod_services.set_service(new)
                 if (change.kind is not _REMOVED and is_node_bound(new)) != (new.id in self.node_bound):
                     self.node_bound ^= {new.id}
-        self._count_tasks(removed, -1)
+        if removed:
+            self._count_tasks(removed, -1)
         if nodes:
             self._node_cache, self.traits = {}, []
             added = self._apply_node_changes(nodes, view, added)
-        self._count_tasks(added, 1)
+        if added:
+            self._count_tasks(added, 1)
         if created and view.has_shared_slots:
             self._find_shared_slots(created, view)
         self.version = view.version
@@ -328,7 +337,7 @@ class NodeColumns:
         for (service, slot), tasks in slots.items():
             # Slot 0 has the tasks of all nodes, so those of a new global service are not examined one by one.
             if view.slot_size(service, slot) > (len(tasks) if slot == 0 else 1) and _has_slot(tasks[0], view):
-                self._shared_slots.update(map(_slot_key, tasks))
+                self.shared_slots.update(map(_slot_key, tasks))
 
     def replaced_tasks(self, view: Snapshot) -> tuple[tuple[api.Task, api.TaskId], ...]:
         """Return the tasks on nodes that a newer task of their slot replaces, in an update, a drain or a move.
@@ -339,18 +348,18 @@ class NodeColumns:
             view: The last applied commit.
         """
         found: list[tuple[api.Task, api.TaskId]] = []
-        for slot in sorted(self._shared_slots):
+        for slot in sorted(self.shared_slots):
             live = [task for task in tasks_at(view, slot) if _is_live(task)]
             if len(live) < 2 and not (live and _find_sharing_predecessor(live[0], view)):
                 # Only a new task can fill it twice again.
-                self._shared_slots.discard(slot)
+                self.shared_slots.discard(slot)
             found += [(task, live[-1].id) for task in live[:-1] if occupies_node(task) and _replaces(live[-1], task)]
         return tuple(found)
 
     def common_rooms(self, view: Snapshot) -> dict[api.TaskId, NodeRoom]:
         """Return {task whose stop-first successor is prepared on the same node: what the columns count twice}."""
         found = {}
-        for slot in self._shared_slots:
+        for slot in self.shared_slots:
             for task in tasks_at(view, slot):
                 if task.node_id in self.rows and occupies_node(task) and (old := _find_sharing_predecessor(task, view)):
                     found[old.id] = find_common_room(old, task)
@@ -358,7 +367,7 @@ class NodeColumns:
 
     def services_with_shared_slots(self) -> frozenset[api.ServiceId]:
         """Return the services that may have several live tasks in one slot. `replaced_tasks` finds out which do."""
-        return frozenset(slot.service for slot in self._shared_slots)
+        return frozenset(slot.service for slot in self.shared_slots)
 
     def _apply_node_changes(self, changes: list[api.Change], view: Snapshot, added: list[api.Task]) -> list[api.Task]:
         added_ids = {task.id for task in added}
@@ -416,7 +425,9 @@ class NodeColumns:
             places[rows] = np.arange(len(ids))
             straight = bool((rows == np.arange(len(ids))).all())
             index = {node: place for place, node in enumerate(ids)}
-            self._node_rows = NodeRows(ids, np.array(ids, np.object_), rows, index, places, straight)
+            names, selector = np.array(ids, np.object_), slice(len(ids)) if straight else rows
+            zeros, nowhere = read_only(np.zeros(len(ids), np.int32)), read_only(np.zeros(len(ids), np.bool_))
+            self._node_rows = NodeRows(ids, names, rows, index, places, straight, selector, zeros, nowhere)
         return self._node_rows
 
     def node_cache(self) -> dict[object, Any]:
@@ -517,8 +528,6 @@ class NodeColumns:
 
     def _count_tasks(self, tasks: list[api.Task], sign: int) -> None:
         """Add (1) or subtract (-1) the resources that `tasks` use on their nodes."""
-        if not tasks:
-            return
         find = self.rows.get
         rows: list[int] = []
         #: {service, empty for none: the rows of its active tasks}
@@ -528,7 +537,8 @@ class NodeColumns:
         wanted: list[tuple[int, int]] = []
         #: The rows of the active tasks that reserve no memory.
         unreserved: list[int] = []
-        spec, service, service_rows, has_memory = None, None, list[int](), False
+        service_rows: list[int] = []
+        spec, service, has_memory = None, None, False
         for task in tasks:
             row = find(task.node_id)
             if row is None:
@@ -623,7 +633,7 @@ def _has_same_load(old: api.Task, new: api.Task) -> bool:
     """Return whether both versions of a task use the same on the same node."""
     return (
         old.node_id == new.node_id
-        and is_active(old) == is_active(new)
+        and (old.desired_state is new.desired_state or is_active(old) == is_active(new))
         and (old.spec is new.spec or old.spec == new.spec)
         and old.endpoint == new.endpoint
         and old.assigned_generic_resources == new.assigned_generic_resources

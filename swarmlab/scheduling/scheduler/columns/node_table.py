@@ -6,7 +6,6 @@ from functools import cached_property, partial
 from typing import Any, TypeVar
 
 import numpy as np
-import numpy.typing as npt
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -48,6 +47,7 @@ AddedTasks = tuple[tuple[Ints, Ints], ...]
 Lineage = tuple[api.ServiceId, "Lineage | None"]
 #: Longest list of added tasks; a longer one is summed up.
 FEW = 32
+_NO_TASKS: PersistentMap[Any, AddedTasks] = PersistentMap()
 #: No nodes.
 _NOWHERE: Ints = read_only(np.zeros(0, np.int64))
 
@@ -55,56 +55,68 @@ _NOWHERE: Ints = read_only(np.zeros(0, np.int64))
 class BaseColumns:
     """Columns of one version of the store, in the order of the node ids. All its branches share them."""
 
+    #: {task that a newer one of its slot replaces: that one}. The numbers of tasks do not include these tasks.
+    replaced: Mapping[api.TaskId, api.TaskId] = {}
+    #: (service, place of the node) of each of `replaced`.
+    replaced_places: tuple[tuple[api.ServiceId, int], ...] = ()
+    #: Services that may have several live tasks in one slot.
+    shared: frozenset[api.ServiceId] = frozenset()
+    #: As `NodeColumns.common_rooms`. The free resources count them once.
+    common_rooms: Mapping[api.TaskId, NodeRoom] = {}
+    generic_total: Mapping[str, Ints] = {}
+    generic_free: Mapping[str, Ints] = {}
+
     def __init__(self, columns: NodeColumns, view: Snapshot, now: api.Instant) -> None:
         assert columns.version == view.version, f"columns of {columns.version}, view of {view.version}"
         columns.expire_failures(now)
         self.view = view
         self.now = now
-        self.node_rows = node_rows = columns.node_rows()
-        self.n = len(node_rows.ids)
+        self.node_rows = nodes = columns.node_rows()
+        self.n, self.zeros = len(nodes.ids), nodes.zeros
         self._columns, self.facts = columns, columns.facts
-        self.cpu_total: Ints = self.ordered(columns.cpu_total)
-        self.memory_total: Ints = self.ordered(columns.memory_total)
-        self.cpu_free: Ints = read_only(self.cpu_total - self.ordered(columns.cpu_used))
-        self.memory_free: Ints = read_only(self.memory_total - self.ordered(columns.memory_used))
-        self.tasks: Counts = self.ordered(columns.tasks)
-        self.unreserved: Counts = self.ordered(columns.unreserved)
+        self.cpu_total: Ints = columns.cpu_total.snapshot(nodes)
+        self.memory_total: Ints = columns.memory_total.snapshot(nodes)
+        self.cpu_free: Ints = read_only(self.cpu_total - columns.cpu_used.array[nodes.selector])
+        self.memory_free: Ints = read_only(self.memory_total - columns.memory_used.array[nodes.selector])
+        self.tasks: Counts = columns.tasks.snapshot(nodes)
+        self.unreserved: Counts = columns.unreserved.snapshot(nodes)
         if self.unreserved.tobytes() == self.tasks.tobytes():
             self.unreserved = self.tasks
-        self.ready: Flags = self.ordered(columns.ready)
-        self.suspect = self.to_flags(columns.losses.find_suspects(now))
-        self.on_hold = self.to_flags(columns.on_hold)
+        self.ready: Flags = columns.ready.snapshot(nodes)
+        suspects = columns.losses.find_suspects(now)
+        self.suspect = self.to_flags(suspects) if suspects else nodes.nowhere
+        self.on_hold = self.to_flags(columns.on_hold) if columns.on_hold else nodes.nowhere
         #: Masks and other values that are computed once for all groups; see `cached`.
         self._cache = columns.node_cache()
-        totals = columns.generic_total
-        self.generic_total: Mapping[str, Ints] = self.cached(
-            "generic totals", lambda: {kind: self.ordered(totals[kind]) for kind in sorted(totals)}
-        )
-        self.generic_free: Mapping[str, Ints] = {
-            kind: self.ordered(columns.generic_free[kind]) for kind in sorted(columns.generic_free)
-        }
+        if columns.generic_total:
+            self.generic_total = self.cached("generic totals", partial(self._read_kinds, columns.generic_total))
+            self.generic_free = self._read_kinds(columns.generic_free)
         self.services: Mapping[api.ServiceId, Mapping[int, int]] = columns.services.snapshot()
-        replaced = columns.replaced_tasks(view)
-        #: {task that a newer one of its slot replaces: that one}. The numbers of tasks do not include these tasks.
-        self.replaced: Mapping[api.TaskId, api.TaskId] = {task.id: newer for task, newer in replaced}
-        #: Services that may have several live tasks in one slot.
-        self.shared = columns.services_with_shared_slots()
-        #: (service, place of the node) of each of `replaced`.
-        self.replaced_places: tuple[tuple[api.ServiceId, int], ...] = ()
-        if replaced:
-            self._uncount([task for task, _ in replaced], columns.rows)
-        #: As `NodeColumns.common_rooms`. The free resources count them once.
-        self.common_rooms = columns.common_rooms(view)
-        if self.common_rooms:
-            self._free_common_rooms()
+        if columns.shared_slots:
+            self._read_shared_slots(columns)
         self.stopping = columns.stopping.snapshot()
         self.pod_services, self._traits = columns.pod_services, columns.traits
         self.node_bound = columns.node_bound
         self.ports = columns.ports.snapshot()
         self.failures = columns.failures.snapshot()
-        self.zeros: Counts = self.cached("zeros", lambda: read_only(np.zeros(self.n, np.int32)))
-        #: {service: (tasks that a branch has added, its number of tasks by node)}, of the last branch that read them.
-        self.tasks_of: dict[api.ServiceId, tuple[AddedTasks, Counts]] = self.facts.get("counts", dict, view)
+
+    def _read_kinds(self, columns: Mapping[str, CopyOnWriteArray]) -> dict[str, Ints]:
+        return {kind: columns[kind].snapshot(self.node_rows) for kind in sorted(columns)}
+
+    def _read_shared_slots(self, columns: NodeColumns) -> None:
+        replaced = columns.replaced_tasks(self.view)
+        self.replaced = {task.id: newer for task, newer in replaced}
+        self.shared = columns.services_with_shared_slots()
+        if replaced:
+            self._uncount([task for task, _ in replaced], columns.rows)
+        self.common_rooms = columns.common_rooms(self.view)
+        if self.common_rooms:
+            self._free_common_rooms()
+
+    @cached_property
+    def tasks_of(self) -> dict[api.ServiceId, tuple[AddedTasks, Counts]]:
+        """{service: (tasks that a branch has added, its tasks by node)}, of the last branch that read them."""
+        return self.facts.get("counts", dict, self.view)
 
     @property
     def traits(self) -> TraitColumns:
@@ -172,11 +184,6 @@ class BaseColumns:
             found = self._cache[key] = compute()
         return found
 
-    def ordered(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
-        """Return a column in the order of the node ids."""
-        by_row = column.snapshot()
-        return read_only(by_row[: self.n] if self.node_rows.straight else by_row[self.node_rows.rows])
-
     def by_node(self, counts: Mapping[int, int] | None) -> Counts:
         """Return counts by row as a column in the order of the node ids."""
         if not counts:
@@ -197,7 +204,7 @@ class BaseColumns:
         def compute() -> tuple[Counts, Sequence[str]]:
             if self._columns.version == self.view.version:
                 column = self._columns.categorical_column(key, self.view)
-                return self.ordered(column), column.texts
+                return column.snapshot(self.node_rows), column.texts
             # The columns are already newer than this view.
             apart = CategoricalColumn(self.n)
             apart.fill(slice(self.n), attribute_texts(self.view.nodes(), key))
@@ -283,12 +290,11 @@ class BranchNodeTable(NodeTable):
     @classmethod
     def of(cls, base: BaseColumns) -> "BranchNodeTable":
         """Return the root of all branches."""
-        table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, PersistentMap(), PersistentMap())
+        table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, _NO_TASKS, _NO_TASKS)
         table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
         table.last_change, table.unreserved = None, base.unreserved
-        table.least_cpu, table.least_memory = (
-            free.item(free.argmin()) if base.n else 0 for free in (base.cpu_free, base.memory_free)
-        )
+        table.least_cpu = base.cpu_free.item(base.cpu_free.argmin()) if base.n else 0
+        table.least_memory = base.memory_free.item(base.memory_free.argmin()) if base.n else 0
         return table
 
     def __len__(self) -> int:

@@ -121,13 +121,13 @@ class _PodGroupRules(GroupRules):
         return tuple(preference_scores(self._pod, table))
 
 
-_NO_RULES = GroupRules()
+NO_RULES = GroupRules()
 
 
 def rules_of(group: Group, base: BaseColumns, host: Host) -> GroupRules:
     """Return the rules that the group brings along."""
     pod = filter_of(group, base) if POD_LABEL in group.labels else None
-    return _NO_RULES if pod is None else _PodGroupRules(group, pod, host)
+    return NO_RULES if pod is None else _PodGroupRules(group, pod, host)
 
 
 def condition_mask(term: Term, base: BaseColumns) -> Flags | None:
