@@ -28,6 +28,8 @@ MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]
 BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
 #: A probable gain is at least so many times the largest loss in its interval. That is about a one-sided test.
 _PROBABLE_GAIN_FACTOR = 1.5
+#: Fewer seeds too often miss the rare loss behind such a gain.
+_PROBABLE_GAIN_SEEDS = 30
 
 
 class MetricChange(api.Value, frozen=True, kw_only=True):
@@ -170,7 +172,7 @@ def _effect(
         verdict=_verdict(interval, measure.better, least),
         rare_seeds=rare_seeds,
         worse_seeds=int(np.count_nonzero(losses > 0.0)),
-        is_probable_gain=bool(is_mostly_gain and -losses.min() > losses.max()),
+        is_probable_gain=bool(len(losses) >= _PROBABLE_GAIN_SEEDS and is_mostly_gain and -losses.min() > losses.max()),
     )
 
 

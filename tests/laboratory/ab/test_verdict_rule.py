@@ -187,13 +187,16 @@ SELDOM_FAR_LONGER = [-2, -2, -2, -2, -2, -2, -2, -2, -2, 8] * 3
         (MOSTLY_SHORTER, 0.399, "inconclusive"),
         ([wait + 0.5 for wait in MOSTLY_SHORTER], 0.2, "inconclusive"),
         ([-4, 3] * 15, 0.2, "inconclusive"),
+        (MOSTLY_SHORTER[:12] + MOSTLY_SHORTER[13:], 0.2, "inconclusive"),
         (SELDOM_FAR_LONGER, 0.2, "inconclusive"),
     ],
 )
 def test_a_guardrail_that_is_probably_better_blocks_no_gain(waits, imbalance, verdict):
     old = {"imbalance_cpu": 0.4, "pending_seconds_p99": 9.0}
     pairs = [(old, {"imbalance_cpu": imbalance, "pending_seconds_p99": 9.0 + wait}) for wait in waits]
-    found = compare_arms("new", pairs, seen=(10, 20, 30), planned=30, rules=ComparisonRules(), aims=(SPREAD, SPREAD))
+    found = compare_arms(
+        "new", pairs, seen=(10, 20, len(pairs)), planned=30, rules=ComparisonRules(), aims=(SPREAD, SPREAD)
+    )
     assert (found.verdict, found.open_losses) == (verdict, ("pending_seconds_p99",))
 
 

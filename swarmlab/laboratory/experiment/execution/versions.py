@@ -208,6 +208,8 @@ def _install(tree: Path, venv: Path, ref: str) -> None:
         _run_installer([str(word) for word in command], ref)
 
     shutil.rmtree(venv, ignore_errors=True)
+    for leftover in tree.glob("build/bdist.*"):  # After an interrupted build, it would fail the next one.
+        shutil.rmtree(leftover)
     run(sys.executable, "-m", "venv", venv)
     pip, wheels = (venv / "bin" / "python", "-m", "pip", "--quiet"), venv / "wheels"
     # The project comes before the shared libraries. pip does not hide these from a build, which would then get their
