@@ -382,6 +382,10 @@ def _read_source(text: str, seed: int, place: int, *, is_cluster: bool) -> "Trac
         from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 
         return read_usage_files(path, read_format_settings(path, name, settings))
+    if name == "planetlab" and word != name:
+        from swarmlab.laboratory.traces.formats.planetlab import refuse_possible_list
+
+        refuse_possible_list(path)
     trace = read_file(path, name, settings, _derive_rng(seed, place, name), is_cluster=is_cluster)
     if name != "stack" and (given := path_of(text)) and given.is_dir():
         from swarmlab.laboratory.traces.documents import find_stacks

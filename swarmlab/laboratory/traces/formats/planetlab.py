@@ -76,6 +76,18 @@ def read_planetlab(path: Path) -> Trace:
     )
 
 
+def refuse_possible_list(path: Path) -> None:
+    """Raise InvalidSpec for a file that may as well have run times. PlanetLab's cover whole days, without a suffix."""
+    if not (path.is_file() and path.suffix.lower() in (".txt", ".csv", ".dat")):
+        return
+    words = read_text(path).split()
+    if len(words) * STEP % (24 * api.HOUR) and "0" not in words:
+        raise api.InvalidSpec(
+            f"{path}: {len(words)} small numbers, wanted: csv:{path} if they are run times, "
+            f"or planetlab:{path} if they are CPU usage in percent"
+        )
+
+
 def _list_entries(path: Path) -> list[Path]:
     return sorted(one for one in path.iterdir() if not one.name.startswith(".")) if path.is_dir() else [path]
 

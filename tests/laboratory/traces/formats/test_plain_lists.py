@@ -180,7 +180,7 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("Tasks\nid,length\n1,30", "notes", "begins in line 2"),
         ("id;length\n1;1.200", "notes", "for 1200, add .decimal=comma"),
         ("id;length\n1;1.200\n2;1.5", "notes", "^(?!.*decimal)"),
-        ("7\n" * 20, "notes", "for run times, write csv:t.csv"),
+        ("7\n0\n" * 10, "notes", "for run times, write csv:t.csv"),
         ("vm,mips\na,500\nb,", "doubts", "have speed 1: 1"),
         ("name,cpus,memory,speed\na,1,1GiB,", "notes", "have speed 1: 1"),
     ],
@@ -235,11 +235,16 @@ def test_machines_need_a_unit_of_memory_and_are_no_tasks() -> None:
 
 def test_percentages_of_planetlab_are_no_run_times() -> None:
     for text, name, form in (
-        ("7\n" * 100 + "101", "a.txt", "planetlab"),
+        ("7\n" * 287 + "101", "a.txt", "planetlab"),
+        ("7\n" * 100 + "0", "a.txt", "planetlab"),
         ("7\n" * 20, "a", "planetlab"),
         ("700\n" * 20, "a", "csv"),
     ):
         assert open_trace(save(text, name)).about["format"] == form
+    name = save("7\n" * 250, "a.txt")
+    with pytest.raises(api.InvalidSpec, match=r"250 small numbers, wanted: csv:\S*a.txt if .* or planetlab:"):
+        open_trace(name)
+    assert [len(open_trace(f"{form}:{name}")) for form in ("csv", "planetlab")] == [250, 1]
     assert len(open_cluster(save("7\n" * 20)).machines) == 20
 
 
@@ -303,7 +308,7 @@ def test_a_log_keeps_its_gangs_with_any_name_for_run_times() -> None:
 def test_a_count_of_tasks_is_no_percentage() -> None:
     assert tasks(save("25\n101\n" + "30\n" * 101)) == [(0, 30, 1)] * 101
     for start in ("20\n", "101\n"):
-        assert open_trace(save(start + "30\n" * 20)).about["format"] == "planetlab"
+        assert open_trace(save(start + "30\n" * 20, "a")).about["format"] == "planetlab"
 
 
 def test_arrivals_in_milliseconds_lose_no_rows() -> None:
