@@ -318,7 +318,10 @@ def _describe_time_units(table: TextTable) -> None:
     names = {}
     for column in ("arrival", "lifetime"):
         header = squeeze(table.headers.get(column, column))
-        if header not in (column, *LENGTHS) and not table.units[column][0] and _read_numbers(table, column):
+        if header in (column, *LENGTHS) or table.units[column][0]:
+            continue
+        # Larger numbers are Unix times, whose length decides the unit.
+        if any(number * api.SECOND <= LONGEST for number in _read_numbers(table, column)):
             names[column] = table.name_column(column)
     if names:
         example = "&".join(f"{column}={name}:ms" for column, name in names.items())
@@ -336,7 +339,8 @@ def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
             report(f"{table.path}: no column has run times, so no task ends; {step}")
         return
     if "lifetime" in table.headers and (others := ",".join(_find_series(table, "lifetime"))):
-        table.left_out.doubt(f"{table.path}: {_NO_MATRIX}; to use only one column, add &ignore={others}")
+        report = table.left_out.doubt if is_list else table.left_out.note
+        report(f"{table.path}: {_NO_MATRIX}; to use only one column, add &ignore={others}")
     header = table.headers.get("lifetime", "lifetime")
     if squeeze(header) in LENGTHS and not table.units["lifetime"][0]:
         text = f"{header} is read as seconds; --plugin speed divides it by the speed of the machine"

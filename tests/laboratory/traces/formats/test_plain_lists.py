@@ -364,6 +364,12 @@ def test_one_column_of_a_matrix_is_in_doubt() -> None:
     assert "doubts" not in open_trace(f"{source}&ignore=p_1,p_2").about
 
 
+def test_a_complete_trace_with_several_run_times_is_not_in_doubt() -> None:
+    about = open_trace(save("arrival,cpus,time_p50,time_p90\n0,1,14,16") + "?lifetime=time_p50").about
+    assert "doubts" not in about
+    assert any(note.endswith("&ignore=time_p90") for note in about["notes"])
+
+
 def test_unused_columns_without_a_header_are_numbered() -> None:
     assert "t.csv: columns not used: 1, 3" in open_trace(save("net,90,7\ngan,30,7") + "?lifetime=2").about["notes"]
 
@@ -374,6 +380,7 @@ def test_unused_columns_without_a_header_are_numbered() -> None:
         ("submit,duration\n0,3", ["arrival=submit:ms&lifetime=duration:ms"]),
         ("arrival,lifetime\n0,3", []),
         ("submit_ms,duration\n0,3s", []),
+        ("submit,duration\n1700000000000,3", ["lifetime=duration:ms"]),
     ],
 )
 def test_seconds_are_stated_for_columns_of_other_programs(text: str, expected: list[str]) -> None:
