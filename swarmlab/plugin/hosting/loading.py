@@ -63,7 +63,8 @@ class Offers(UserDict[str, tuple[Any, str]]):
     """{name: (offer, origin)}, by name. An offer "module" or "module:member" is imported at first use."""
 
     def __init__(self, offers: Mapping[str, tuple[Any, str]], what: str) -> None:
-        super().__init__(sorted(offers.items()))
+        super().__init__()
+        self.data = dict(sorted(offers.items()))
         self._what = what
 
     def __getitem__(self, name: str) -> tuple[Any, str]:
@@ -72,15 +73,17 @@ class Offers(UserDict[str, tuple[Any, str]]):
             self.data[name] = offer, origin = self._load(name, offer, origin), origin
         return offer, origin
 
-    def with_offer(self, name: str, offer: Any, origin: str) -> "Offers":
-        """Return the offers plus this one. Raises PluginError if the name is taken."""
-        if name in self.data and _is_replaceable(name, origin):
-            return self
-        if name in self.data and not _is_replaceable(name, other := self.data[name][1]):
-            raise PluginError(
-                origin, "", f"its {self._what} {name!r} is also registered by {other}; rename or remove one of them"
-            )
-        return Offers({**self.data, name: (offer, origin)}, self._what)
+    def with_module(self, offers: Sequence[tuple[str, Any]], origin: str) -> "Offers":
+        """Return the offers plus those of a module, each (name, offer). Raises PluginError if a name is taken."""
+        joined = dict(self.data)
+        for name, offer in offers:
+            if name in joined and _is_replaceable(name, origin):
+                continue
+            if name in joined and not _is_replaceable(name, other := joined[name][1]):
+                problem = f"its {self._what} {name!r} is also registered by {other}; rename or remove one of them"
+                raise PluginError(origin, "", problem)
+            joined[name] = offer, origin
+        return Offers(joined, self._what)
 
     def _load(self, name: str, path: str, origin: str) -> Any:
         module, _, member = path.partition(":")
@@ -270,11 +273,7 @@ def _joined(catalog: Catalog, origin: str, offers: _ModuleOffers) -> Catalog:
     strategies, plugins = catalog.strategies, catalog.plugins
     assert isinstance(strategies, Offers)
     assert isinstance(plugins, Offers)
-    for name, offer in offers[0]:
-        strategies = strategies.with_offer(name, offer, origin)
-    for name, offer in offers[1]:
-        plugins = plugins.with_offer(name, offer, origin)
-    return Catalog(strategies, plugins, catalog.broken)
+    return Catalog(strategies.with_module(offers[0], origin), plugins.with_module(offers[1], origin), catalog.broken)
 
 
 def raw_offers(offers: Mapping[str, tuple[Any, str]]) -> Mapping[str, tuple[Any, str]]:
