@@ -33,7 +33,9 @@ def test_typical_tasks_fit_where_the_scheduler_has_room(seed):
     typical = load_series.TypicalTasks(specs, np.ones(len(specs), np.int64))
     assert [typical.groups[row].spec for row in typical.rows] == specs[: len(typical.rows)]
     expected = [(harness.seen().capacity(group) > 0).tolist() for group in typical.groups]
-    assert typical.find_fits(harness.seen()).tolist() == expected
+    view = harness.seen()
+    fits = typical.find_fits(typical.find_suitable(view), view.nodes.cpu_free, view.nodes.memory_free)
+    assert fits.tolist() == expected
 
 
 @pytest.mark.quick
@@ -85,6 +87,28 @@ def test_series_do_not_depend_on_their_blocks(monkeypatch):
     measures = ("allocation", "imbalance", "peak", "fairness", "fragmentation", "stranded")
     by_resource = [f"{measure}_{resource}" for resource in ("cpu", "memory") for measure in measures]
     assert [*together] == ["tasks", "nodes_used", *by_resource, "imbalance_tasks", "packing", "waiting", "moves"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("more", "has_shortcut"), [("", True), ("/gpu=2", False), (" | services", False)])
+def test_samples_of_the_columns_equal_those_of_views(more, has_shortcut, monkeypatch):
+    tasks = "poisson:rate=12/m,tasks=20,lifetime=1m,cpu=uniform:0.5:3,memory=choice:1GiB:6GiB"
+    workload = f"{tasks} | machines:2x8cpu/32GiB+2x4cpu/8GiB{more} | failures:mtbf=3m,mttr=30s,span=2m"
+    run = Run(workload=workload, strategy="spread")
+    short, shortcuts = simulate(run), []
+    sample = load_series.LoadSeries.sample
+
+    def sample_only_views(series, view):
+        read = sample(series, view)
+        shortcuts.append(not series.needs_view)
+        series.needs_view = True
+        return read
+
+    monkeypatch.setattr(load_series.LoadSeries, "sample", sample_only_views)
+    long = simulate(run)
+    assert all(shortcuts) == has_shortcut
+    assert (short.series, short.heat) == (long.series, long.heat)
+    assert short.metrics["inflation"] == long.metrics["inflation"]
 
 
 @pytest.mark.search(16)

@@ -28,6 +28,8 @@ _KEYS = {EXPOSED_NODE: _NODE_KEYS, EXPOSED_ZONE: _NODE_KEYS | {f"{NODE_LABELS}zo
 class AvailabilityMeter(Meter):
     """Follows the replicas of each service. It does nothing until a service exists."""
 
+    ignores_routine = True
+
     def __init__(self, cluster: ObservedCluster, warmup: api.Duration) -> None:
         self._cluster, self._warmup = cluster, warmup
         self._has_services = False
@@ -58,7 +60,10 @@ class AvailabilityMeter(Meter):
             elif type(changed) is api.Node:
                 self._domains, self._exposures = {}, {}
                 tasks += view.tasks_on(changed.id)
-        interrupted = self._update_replicas(tasks, view)
+        if interrupted := self._update_replicas(tasks, view):
+            self._count_outages(interrupted, view)
+
+    def _count_outages(self, interrupted: set[api.ServiceId], view: Snapshot) -> None:
         for service in interrupted:  # Nodes that fail together are noticed one by one.
             lost = {task for task in self._running[service] if not self._cluster.has_power(self._placed[service][task])}
             self._running[service] -= lost
@@ -70,6 +75,8 @@ class AvailabilityMeter(Meter):
         """Return the services that have lost a running replica, except by scaling down."""
         interrupted = set()
         for task in tasks:
+            if not task.service_id:
+                continue
             placed, running = self._placed[task.service_id], self._running[task.service_id]
             self._exposures.pop(task.service_id, None)
             if self._is_placed(task, view):
@@ -86,8 +93,10 @@ class AvailabilityMeter(Meter):
         return interrupted
 
     def _is_placed(self, task: api.Task, view: Snapshot) -> bool:
+        if not task.node_id or has_stopped(task) or not is_live(task):
+            return False
         node = view.node(task.node_id)
-        if node is None or has_stopped(task) or not is_live(task) or view.task(task.id) is None:
+        if node is None or view.task(task.id) is None:
             return False
         if node.status.state is api.NodeState.DISCONNECTED:  # A failed node of Kubernetes, or a broken session.
             return self._cluster.has_power(node.id)

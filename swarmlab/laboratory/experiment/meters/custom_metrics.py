@@ -110,6 +110,7 @@ class CustomMetrics(Meter):
     """The samples of one run."""
 
     period = Period.TOTALS  # They are averages, but must know the names of all other metrics.
+    ignores_routine = True
 
     def __init__(self, cluster: ObservedCluster, tasks: TaskMeter) -> None:
         self._tasks = tasks

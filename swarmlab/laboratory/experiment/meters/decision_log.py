@@ -29,24 +29,22 @@ class DecisionLog:
 
     def __call__(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
         """Add a line to the log."""
-        if self._later is None:
-            self._write(at, component, event, fields)
-        else:
+        if self._later is not None:
             self._later.append((at, component, event, fields))
-
-    def mark_end(self) -> None:
-        """End the log here, unless this is called again."""
-        lines, self._later = self._later or [], []
-        for line in lines:
-            self._write(*line)
-
-    def _write(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
+            return
         self.obstacles.on_record(at, event, fields)
         self.proofs.on_record(event, fields)
         line = encode_log_line(at, component, event, fields) + b"\n"
         self._hash.update(line)
         if self._file is not None:
             self._file.write(line)
+
+    def mark_end(self) -> None:
+        """End the log here, unless this is called again."""
+        lines, self._later = self._later or [], None
+        for line in lines:
+            self(*line)
+        self._later = []
 
     @property
     def sha256(self) -> str:

@@ -1,6 +1,7 @@
 """The series about the load of the nodes. A sample stores columns, and many samples are computed together."""
 
-from collections.abc import Callable, Mapping, Sequence
+import math
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -10,11 +11,13 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
+from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.meters.measures import DENSITY
-from swarmlab.plugin import Flags, Floats, Group, Ints, NodeTable, split_device_request
+from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.filters import fits_one
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -73,6 +76,10 @@ class TypicalTasks:
         #: The groups that differ in more than CPU and memory; and the place of each group among them.
         self._sizeless, self._sizeless_rows = [sizeless[place] for place in first], rows
         self._requests: dict[str, Ints] = {}
+        #: Whether `find_suitable` may depend on the tasks on the nodes, apart from their generic resources.
+        self.depends_on_tasks = any(
+            one.host_ports or one.max_replicas or one.drivers or POD_LABEL in one.labels for one in self._sizeless
+        )
 
     def requests(self, resource: str) -> Ints:
         """Return what each of `groups` requests of a resource."""
@@ -80,14 +87,21 @@ class TypicalTasks:
             self._requests[resource] = np.array([_requested_amount(one, resource) for one in self.groups], np.int64)
         return self._requests[resource]
 
-    def find_fits(self, view: SchedulerView) -> Flags:
-        """Return whether each of `groups` (rows) fits on each node (columns). No plugin has a part in that."""
+    def find_suitable(self, view: SchedulerView) -> Flags:
+        """Return the part of `find_fits` that needs a view: all but CPU and memory. Each node has a column."""
         table = view.table
         if not self.groups:
             return np.zeros((0, len(table)), np.bool_)
-        fits = np.array([fits_one(one, table) for one in self._sizeless], np.bool_).take(self._sizeless_rows, axis=0)
-        fits &= np.maximum(table.cpu_free, 0) >= self.requests("cpu")[:, None]
-        fits &= np.maximum(table.memory_free, 0) >= self.requests("memory")[:, None]
+        return np.array([fits_one(one, table) for one in self._sizeless], np.bool_)
+
+    def find_fits(self, suitable: Flags, cpu_free: Ints, memory_free: Ints) -> Flags:
+        """Return whether each of `groups` (rows) fits on each node (columns). No plugin has a part in that.
+
+        The arrays may have a further first axis for several samples.
+        """
+        fits = suitable.take(self._sizeless_rows, axis=-2)
+        fits &= np.maximum(cpu_free, 0) >= self.requests("cpu")[:, None]
+        fits &= np.maximum(memory_free, 0) >= self.requests("memory")[:, None]
         return fits
 
 
@@ -104,18 +118,44 @@ def _without_size(group: Group) -> Group:
     return replace(group, spec=replace(group.spec, resources=None), reservation=reservation)
 
 
-class _NodeSample(NamedTuple):
+class _ReadyNodes:
+    """What samples have in common until a node changes, or becomes usable or unusable."""
+
+    def __init__(self, view: SchedulerView, unusable: Collection[api.NodeId], typical: TypicalTasks) -> None:
+        nodes, resources = view.nodes, resources_of(view.nodes)
+        self.source, self.unusable = view.snapshot.table(api.Node), unusable
+        #: Selects them from the columns of a view; and their rows in `NodeColumns`.
+        self.places = slice(None) if nodes.ready.all() else nodes.ready
+        self.rows = view.table.base.node_rows.rows[self.places]
+        #: Those that count for balance.
+        self.usable = to_usable_flags(nodes.ids, unusable)[self.places]
+        self.totals = {name: total[self.places] for name, (total, _) in resources.items()}
+        #: {resource: its lowest free amount in a sample}
+        self.least_free = dict.fromkeys(resources, math.inf)
+        devices = {name: len(free) for name, (_, free) in resources.items()}
+        #: It is equal for all samples of a block.
+        self.shape = [*devices.items()], self.usable.tobytes()
+        #: Number of values for the computation of one sample.
+        self.size = (len(typical.groups) + sum(devices.values())) * len(self.rows) + len(typical.rows)
+
+
+class _NodeSample(api.Value, frozen=True):
     """Columns of the ready nodes at one time."""
 
-    tasks: NDArray[np.int32]
-    guests: NDArray[np.int32]
-    fits: Flags
-    resources: Mapping[str, ResourceTotals]
-    #: {series: value}: at first only those that need the view, later all.
+    nodes: _ReadyNodes
+    tasks: Counts
+    guests: Counts
+    #: The arguments of `TypicalTasks.find_fits`. Each has a column for each node.
+    room: tuple[Flags, Ints, Ints]
+    #: {resource: as `ResourceTotals.free`}
+    free: Mapping[str, Ints]
+    #: {series: value}: at first only those that cannot wait, later all.
     values: dict[str, float]
     affinity: Mapping[str, float]
-    #: The nodes that count for balance. They are the same in all samples of a block.
-    usable: Flags
+
+
+def _count_tasks(tasks: Counts, guests: Counts) -> dict[str, float]:
+    return {"tasks": float(np.add.reduce(tasks)), "nodes_used": float(np.count_nonzero(guests))}
 
 
 #: Returns {series: value} of a sample. The later it is called, the more samples share the work.
@@ -132,77 +172,104 @@ class LoadSeries:
         self._highest_allocation = 0.0
         #: Whether the usable nodes differ in size in any sample that was read.
         self.has_unequal_nodes = False
-        #: Samples that are not computed yet, and the shape that each resource has in all of them.
+        #: Samples that are not computed yet.
         self._block: list[_NodeSample] = []
-        self._shapes: list[tuple[str, tuple[int, ...]]] = []
-        #: The last sample, with its snapshot.
+        #: The last sample, with its snapshot; and the tasks of all nodes in it.
         self._last: tuple[Snapshot, ReadLoad] | None = None
+        self.tasks: Counts = np.zeros(0, np.int32)
+        #: The last sample of a view.
+        self._viewed: _NodeSample | None = None
+        #: Whether a routine commit may change more of that sample than the tasks, the CPUs and the memory.
+        self.needs_view = True
 
     def sample(self, view: SchedulerView) -> ReadLoad:
         """Return a sample of the view. It is the last one if the series cannot differ."""
-        if self._last is None or self._last[0] is not view.snapshot:
-            self._last = view.snapshot, self._add(self._read_columns(view, self._typical.find_fits(view)))
-        return self._last[1]
-
-    def _read_columns(self, view: SchedulerView, fits: Flags) -> _NodeSample:
-        nodes = view.nodes
-        ready = slice(None) if np.count_nonzero(nodes.ready) == len(nodes) else nodes.ready
-        guests = nodes.guests[ready]
-        values = {"tasks": float(nodes.tasks.sum()), "nodes_used": float(np.count_nonzero(guests))}
-        if view.cost_plugins and len(nodes):
+        snapshot, table = view.snapshot, view.table
+        if self._last is not None and self._last[0] is snapshot:
+            return self._last[1]
+        nodes = self._find_ready_nodes(view)
+        self.tasks, ready = table.tasks, nodes.places
+        guests = table.guests[ready]
+        values = _count_tasks(self.tasks, guests)
+        has_costs = bool(view.cost_plugins)
+        if has_costs and len(table):
             values["goal_cost"] = float(view.node_costs(view.node_contents()).sum())
-        resources = {
-            name: ResourceTotals(total[ready], free[:, ready]) for name, (total, free) in resources_of(nodes).items()
-        }
-        # This cannot wait: the snapshots of a block would need much memory.
-        most = max(float(quality.allocation(total, free.ravel())) for total, free in resources.values())
-        if most > self._highest_allocation:
-            self._highest_allocation, self.fullest = most, view.snapshot
+        free = {name: amounts.free[:, ready] for name, amounts in resources_of(table).items()}
+        room = self._typical.find_suitable(view)[:, ready], table.cpu_free[None, ready], table.memory_free[None, ready]
         affinity = view.measure_affinity() if self._all_series else {}
-        unusable = find_unusable_nodes(view) if self._all_series else ()
-        usable = to_usable_flags(nodes.ids, unusable)[ready]
-        return _NodeSample(nodes.tasks[ready], guests, fits[:, ready], resources, values, affinity, usable)
+        self._viewed = _NodeSample(nodes, self.tasks[ready], guests, room, free, values, affinity)
+        has_replicas = snapshot.count(api.Service) or table.base.shared  # They may outlast their service.
+        self.needs_view = bool(has_replicas or has_costs or table.generic_kinds or self._typical.depends_on_tasks)
+        return self._add(self._viewed, snapshot)
 
-    def _add(self, sample: _NodeSample) -> ReadLoad:
-        shapes = [(name, free.shape) for name, (_, free) in sample.resources.items()]
-        size = sample.fits.size + len(self._typical.rows) + sum(free.size for _, free in sample.resources.values())
-        has_other_nodes = self._block and self._block[0].usable.tobytes() != sample.usable.tobytes()
-        if shapes != self._shapes or has_other_nodes or len(self._block) * size >= BLOCK_VALUES:
+    def sample_columns(self, columns: NodeColumns, snapshot: Snapshot) -> ReadLoad:
+        """Return what `sample` would, if all commits since its last call were routine, and not `needs_view`."""
+        assert self._viewed is not None, "the first sample needs a view"
+        assert columns.version == snapshot.version, "the scheduler gets each routine commit at once"
+        nodes = self._viewed.nodes
+        self.tasks = columns.tasks.snapshot(columns.node_rows())
+        tasks = self.tasks[nodes.places]
+        free = {
+            "cpu": (nodes.totals["cpu"] - columns.cpu_used.array[nodes.rows])[None],
+            "memory": (nodes.totals["memory"] - columns.memory_used.array[nodes.rows])[None],
+        }
+        room = self._viewed.room[0], free["cpu"], free["memory"]
+        return self._add(_NodeSample(nodes, tasks, tasks, room, free, _count_tasks(self.tasks, tasks), {}), snapshot)
+
+    def _find_ready_nodes(self, view: SchedulerView) -> _ReadyNodes:
+        unusable = find_unusable_nodes(view) if self._all_series else ()
+        last = self._viewed.nodes if self._viewed else None
+        if last and last.source is view.snapshot.table(api.Node) and last.unusable == unusable:
+            return last
+        return _ReadyNodes(view, unusable, self._typical)
+
+    def _add(self, sample: _NodeSample, snapshot: Snapshot) -> ReadLoad:
+        self._keep_if_fullest(sample, snapshot)
+        block, nodes, values = self._block, sample.nodes, sample.values
+        if block and (block[0].nodes.shape != nodes.shape or len(block) * nodes.size >= BLOCK_VALUES):
             self._compute_block()
-        self._shapes, values = shapes, sample.values
         self._block.append(sample)
 
         def read() -> Mapping[str, float]:
-            self._compute_block()
+            if self._block:
+                self._compute_block()
             return values
 
+        self._last = snapshot, read
         return read
+
+    def _keep_if_fullest(self, sample: _NodeSample, snapshot: Snapshot) -> None:
+        """Update `fullest`. This cannot wait: the snapshots of a block would need much memory."""
+        nodes = sample.nodes
+        for name, free in sample.free.items():
+            amount = np.add.reduce(free, None)
+            if amount < nodes.least_free[name]:
+                nodes.least_free[name] = amount
+                allocation = float(quality.allocation(nodes.totals[name], free.ravel()))
+                if allocation > self._highest_allocation:
+                    self._highest_allocation, self.fullest = allocation, snapshot
 
     def _compute_block(self) -> None:
         """Complete the values of the block. After Ctrl-C, a further call completes the rest."""
-        if not (block := self._block):
-            return
-        fits = np.array([sample.fits for sample in block])
-        usable = block[0].usable
+        block, usable = self._block, self._block[0].nodes.usable
+        totals = {name: np.array([sample.nodes.totals[name] for sample in block]) for name in block[0].free}
+        free = {name: np.array([sample.free[name] for sample in block]) for name in totals}
+        fits = self._typical.find_fits(*map(np.array, zip(*[sample.room for sample in block], strict=True)))
         series: dict[str, Floats] = {}
-        totals, frees = [], []
-        for name in block[0].resources:
-            total, free = map(np.array, zip(*(sample.resources[name] for sample in block), strict=True))
-            series |= self._compute_resource(name, total, free, fits, usable)
-            totals.append(total)
-            frees.append(free.sum(axis=1))
+        for name, total in totals.items():
+            series |= self._compute_resource(name, total, free[name], fits, usable)
         if self._all_series:
-            tasks = np.array([sample.tasks[usable] for sample in block], np.float64)
+            tasks = np.array([sample.tasks for sample in block], np.float64).compress(usable, axis=1)
             series["imbalance_tasks"] = quality.imbalance(tasks)
-            sizes = [total for name, total in zip(block[0].resources, totals, strict=True) if name in ("cpu", "memory")]
-            sizes = [size.compress(usable, axis=1) for size in sizes]
+            sizes = [totals[name].compress(usable, axis=1) for name in ("cpu", "memory")]
             series[DENSITY] = quality.density_imbalance(tasks, sizes)
             self.has_unequal_nodes |= any(quality.is_unequal(size).any() for size in sizes)
         for sample, row in zip(block, np.array([*series.values()]).T.tolist(), strict=True):
             sample.values.update(zip(series, row, strict=True), **sample.affinity)
         if self._all_series:
             guests = np.array([sample.guests for sample in block])
-            packing = quality.packing(np.stack(totals, axis=1), np.stack(frees, axis=1), guests)
+            left = [amounts.sum(axis=1) for amounts in free.values()]
+            packing = quality.packing(np.stack([*totals.values()], axis=1), np.stack(left, axis=1), guests)
             for sample, value in zip(block, packing.tolist(), strict=True):
                 sample.values["packing"] = value
         self._block = []

@@ -12,12 +12,17 @@ class Meter:
     """Observes a run, and never advances its time. A meter overrides the methods that it needs."""
 
     period = Period.AVERAGES
+    #: Whether `on_commit` can do without routine commits, which have only the usual steps of tasks without a service.
+    ignores_routine = False
 
     def on_commit(self, event: Committed) -> None:
         """Follow a change of the cluster."""
 
     def sample(self, _: SchedulerView | None, /) -> Mapping[str, float]:
-        """Return {series: value}, whose means become metrics. The view is None if the last one still holds."""
+        """Return {series: value}, whose means become metrics.
+
+        The view may be None if all commits since the last one were routine. The cluster has one at any time.
+        """
         return {}
 
     def mark_end(self) -> None:

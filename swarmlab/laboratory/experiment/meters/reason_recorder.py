@@ -65,7 +65,10 @@ class ReasonRecorder(Meter):
         self._measured_from = api.after(cluster.events.start, warmup)
         self._initial: list[tuple[str, str]] = []
         self._blocks: list[bytes] = []
-        self._placements: list[RecordedPlacement] = []
+        #: Each has the fields of a `RecordedPlacement`, which takes much longer to create.
+        self._placements: list[tuple[float, str, str, str, str]] = []
+        #: {node: its name}, since the last commit that may have changed a node.
+        self._node_names: dict[str, str] = {}
         #: {(owner, error and cause of its pending tasks): nanoseconds}
         self._waits = Counter[tuple[str, str, api.PendingCause | None]]()
         #: The same since `mark_end`. Then the cluster, the time and the number of placements at that call.
@@ -74,6 +77,8 @@ class ReasonRecorder(Meter):
 
     def on_commit(self, event: Committed) -> None:
         """Record the placements of a commit, and the waits that end or change their cause with it."""
+        if not event.is_routine:
+            self._node_names.clear()
         for change in event.changes:
             new = change.object
             if type(new) is not api.Task:
@@ -83,7 +88,8 @@ class ReasonRecorder(Meter):
                     self._initial.append((_name_owner(new), _name_node(new, event.view)))
                 continue
             if change.kind is not _UPDATED:
-                self._add_wait(new, self._cluster.events.now)
+                if new.status.err:
+                    self._add_wait(new, self._cluster.events.now)
                 continue
             old = change.old
             assert isinstance(old, api.Task)
@@ -123,15 +129,12 @@ class ReasonRecorder(Meter):
     def _add_placement(self, task: api.Task, view: Snapshot) -> None:
         labels = task.annotations.labels
         moved = view.task(api.TaskId(labels[MOVE_FROM])) if MOVE_FROM in labels else None
-        self._placements.append(
-            RecordedPlacement(
-                self._cluster.elapsed / api.SECOND,
-                _name_owner(task),
-                _name_node(task, view),
-                _name_node(moved, view) if moved else "",
-                "" if task.service_id or JOB_LABEL in labels else task.id,
-            )
-        )
+        source = _name_node(moved, view) if moved else ""
+        if task.node_id not in self._node_names:
+            self._node_names[task.node_id] = _name_node(task, view)
+        seconds = self._cluster.elapsed / api.SECOND
+        name = "" if task.service_id or JOB_LABEL in labels else task.id
+        self._placements.append((seconds, _name_owner(task), self._node_names[task.node_id], source, name))
         if len(self._placements) == _BLOCK:
             self._blocks.append(_compress(self._placements))
             self._placements.clear()

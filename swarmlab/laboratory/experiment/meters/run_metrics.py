@@ -39,6 +39,8 @@ SAMPLE_COUNT = 300
 ROWS = 200
 #: {kind of a series: its value while no node has the resource}; for others it is 0.
 DEFAULTS = {"peak": 1.0, "fairness": 1.0}
+#: The tasks of a node that was removed.
+_NO_TASKS = np.zeros(1, np.int32)
 
 
 class ClusterSample(NamedTuple):
@@ -111,19 +113,20 @@ class RunMetrics:
             self._meters.insert(-1, RegretMeter(cluster, end, every_plan=every_plan))
         if run.reasons:
             self._meters.insert(-1, ReasonRecorder(cluster, run.warmup))
+        self._connect_meters()
         #: Complete samples. Ctrl-C may interrupt the current one.
         self._samples: list[ClusterSample] = []
         #: Nodes of the last sample; those of the heat map; and their places among the former, -1 after a removal.
         self._known_nodes: Sequence[api.NodeId] = ()
         self._rows: list[api.NodeId] = []
-        self._row_places: list[int] = []
+        self._row_places = np.zeros(0, np.intp)
         #: {node: its name}, also of those that were removed.
         self._names: dict[api.NodeId, str] = {}
         #: The pool of a run without commits, and the cache {(free amounts, whether a task runs): series}.
         self._pool: PoolLoad | None = None
         self._pool_series: dict[tuple[Units, bool], ReadLoad] = {}
-        #: Whether there was a commit since the last sample.
-        self._has_changed = True
+        #: Whether there was a commit since the last sample, and whether any of them was not routine.
+        self._has_changed = self._needs_view = True
         self._is_finished = False
         self._rng = derived_rng(run.decision_seed, "meter")
         self._interval = end / SAMPLE_COUNT
@@ -141,14 +144,22 @@ class RunMetrics:
             )
 
             self._meters.insert(-1, ArmRecorder(self._cluster, self._planned_end, read_shares=read_shares))
+        self._connect_meters()
+
+    def _connect_meters(self) -> None:
+        """Find the meters that take samples, those that follow commits, and those that also follow routine ones."""
+        self._samplers = [meter for meter in self._meters if type(meter).sample is not Meter.sample]
+        self._followers = [meter for meter in self._meters if type(meter).on_commit is not Meter.on_commit]
+        self._routine_followers = [meter for meter in self._followers if not meter.ignores_routine]
 
     def _schedule(self, elapsed: float, action: Callable[[], None]) -> None:
         self._events.schedule_at(api.after(self._events.start, api.Duration(int(elapsed))), action)
 
     def on_commit(self, event: Committed) -> None:
         """Pass a commit to the meters."""
-        for meter in self._meters:
+        for meter in self._routine_followers if event.is_routine else self._followers:
             meter.on_commit(event)
+        self._needs_view |= not event.is_routine
         self._has_changed = True
 
     def count_placements(self, placements: Sequence[tuple[int, int]], pool: PoolLoad) -> None:
@@ -176,24 +187,29 @@ class RunMetrics:
             meter.mark_end()
 
     def _sample(self) -> None:
-        view, values = None, dict[str, float]()
+        view = None
+        values: dict[str, float] = {}
         if self._pool is not None:
             load, heat = self._sample_pool(self._pool)
             values["tasks"] = float(self._pool.running)
-        elif self._has_changed:
+        elif not self._has_changed:
+            load, heat = self._samples[-1].read_load, self._samples[-1].heat
+        elif self._needs_view or self._load.needs_view:
             load, heat = self._sample_nodes(view := self._cluster.current_view())
         else:
-            load, heat = self._samples[-1].read_load, self._samples[-1].heat
-        for meter in self._meters:
+            load, heat = self._load.sample_columns(*self._cluster.placement()), self._read_heat()
+        for meter in self._samplers:
             values |= meter.sample(view)
         at = self._cluster.elapsed / 1e9
         self._samples.append(ClusterSample(at, heat, load, values, is_early=not self.tasks.has_placed))
-        self._has_changed = False
+        self._has_changed = self._needs_view = False
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
 
     def _sample_nodes(self, view: SchedulerView) -> tuple[ReadLoad, list[int]]:
-        return self._load.sample(view), self._heat(view) if self._run.all_series else []
+        if self._run.all_series and view.nodes.ids != self._known_nodes:
+            self._update_rows(view)
+        return self._load.sample(view), self._read_heat()
 
     def _sample_pool(self, pool: PoolLoad) -> tuple[ReadLoad, list[int]]:
         """Return the series and the heat of a single node. Its view is costly, and the same loads return often."""
@@ -206,17 +222,18 @@ class RunMetrics:
     def _add_names(self, view: Snapshot) -> None:
         self._names |= {node.id: api.node_name(node) for node in view.nodes()}
 
-    def _heat(self, view: SchedulerView) -> list[int]:
-        """Return the tasks of the nodes in the heat map. A node that joins gets a new row, as long as there is room."""
-        nodes = view.nodes
-        if nodes.ids != self._known_nodes:
-            self._add_names(view.snapshot)
-            known, room = set(self._known_nodes), ROWS - len(self._rows)
-            new = [node for node in nodes.ids if node not in known and node not in self._rows]
-            self._rows += new[:: max(1, -(-len(new) // room))] if room else []
-            places = {node: place for place, node in enumerate(nodes.ids)}
-            self._known_nodes, self._row_places = nodes.ids, [places.get(node, -1) for node in self._rows]
-        found: list[int] = np.append(nodes.tasks, 0)[self._row_places].tolist()
+    def _update_rows(self, view: SchedulerView) -> None:
+        """Find the nodes of the heat map. A node that joins gets a new row, as long as there is room."""
+        self._add_names(view.snapshot)
+        nodes, known, room = view.nodes.ids, set(self._known_nodes), ROWS - len(self._rows)
+        new = [node for node in nodes if node not in known and node not in self._rows]
+        self._rows += new[:: max(1, -(-len(new) // room))] if room else []
+        places = {node: place for place, node in enumerate(nodes)}
+        self._known_nodes, self._row_places = nodes, np.array([places.get(node, -1) for node in self._rows], np.intp)
+
+    def _read_heat(self) -> list[int]:
+        """Return the tasks of the nodes in the heat map, at the last sample of the load."""
+        found: list[int] = np.concatenate((self._load.tasks, _NO_TASKS))[self._row_places].tolist()
         return found
 
     def _series(self) -> dict[str, tuple[float, ...]]:
@@ -255,14 +272,15 @@ class RunMetrics:
         if not self._load.has_unequal_nodes:
             series.pop(DENSITY, None)
         warm = [place for place, sample in enumerate(self._samples) if sample.at >= self._run.warmup / 1e9]
-        later = [place for place in warm if not self._samples[place].is_early] or warm or slice(None)
+        places = [place for place in warm if not self._samples[place].is_early] or warm
+        later = np.array(places) if places else slice(None)
         return RunResult(
             run=self._run,
             metrics={name: float(np.array(values)[later].mean()) for name, values in series.items()},
             log_sha256=log_sha256,
             series=series,
-            at=tuple(sample.at for sample in self._samples),
-            heat=tuple(zip_longest(*(sample.heat for sample in self._samples), fillvalue=0)),
+            at=tuple([sample.at for sample in self._samples]),
+            heat=tuple(zip_longest(*[sample.heat for sample in self._samples], fillvalue=0)),
             heat_nodes=tuple(self._names[node] for node in self._rows),
             nodes=tuple(RunNode(*node) for node in sorted(self._names.items())),
             done=done,

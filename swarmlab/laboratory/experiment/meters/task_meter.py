@@ -22,7 +22,7 @@ SETTLED = api.Duration(2 * LOST_AFTER)
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED, api.TaskState.ORPHANED)
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
-_UPDATED = api.ChangeKind.UPDATED
+_CREATED, _UPDATED = api.ChangeKind.CREATED, api.ChangeKind.UPDATED
 
 
 class TaskMeter(Meter):
@@ -65,19 +65,19 @@ class TaskMeter(Meter):
         for change in event.changes:
             new, old = change.object, change.old
             if change.kind is not _UPDATED:
-                if type(new) is api.Task and is_pending(new):
-                    self.waiting += 1 if change.kind is api.ChangeKind.CREATED else -1
+                if type(new) is api.Task and new.status.state < _ASSIGNED and is_pending(new):
+                    self.waiting += 1 if change.kind is _CREATED else -1
                 continue
             if type(new) is api.Task:
                 assert isinstance(old, api.Task)
                 state, before = new.status.state, old.status.state
                 if before < _ASSIGNED:
-                    self.waiting += is_pending(new) - is_pending(old)
+                    self.waiting += (state < _ASSIGNED and is_pending(new)) - is_pending(old)
                 if state is before:
                     continue
                 if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
                     now = new.meta.updated_at
-                    created = now if is_excluded(old) else new.meta.created_at
+                    created = now if old.status.cause and is_excluded(old) else new.meta.created_at
                     assert now is not None, "the store sets it"
                     assert created is not None, "the store sets it"
                     self._created.append(created)

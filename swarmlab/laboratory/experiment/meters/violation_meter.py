@@ -33,6 +33,8 @@ class _RecentMove(NamedTuple):
 class ViolationMeter(Meter):
     """Samples the violations of one run."""
 
+    ignores_routine = True
+
     def __init__(self, cluster: ObservedCluster) -> None:
         self._cluster = cluster
         #: Whether a sample has had a hard affinity rule. Until then, nothing is measured.
