@@ -18,7 +18,6 @@ from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Placement, Reservation
 from swarmlab.scheduling.moves import is_move, predecessor_of
-from swarmlab.scheduling.rebalancer.guards.rules import LONGEST_PARTING
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
@@ -51,6 +50,8 @@ class ViolationMeter(Meter):
         for change in event.changes if self._has_rules else ():
             new = change.object
             if change.kind is api.ChangeKind.CREATED and type(new) is api.Task and is_move(new):
+                from swarmlab.scheduling.rebalancer.guards.rules import LONGEST_PARTING  # Most runs can save this.
+
                 old = event.view.task(predecessor_of(new))
                 assert old is not None, "a move begins with a running task"
                 self._moves.append(_RecentMove(old, new.id, api.after(self._cluster.events.now, LONGEST_PARTING)))

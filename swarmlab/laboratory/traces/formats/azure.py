@@ -7,6 +7,7 @@ its bin). For each period, `v1.PERIOD.txt` has a line for each 300 s: the second
 
 import re
 from collections.abc import Sequence
+from itertools import repeat
 from pathlib import Path
 
 import numpy as np
@@ -165,7 +166,7 @@ def _codes(
     wanted: str,
     left_out: SkippedRows,
 ) -> NDArray[np.int64]:
-    found = np.fromiter((known.get(item, BAD) for item in items), dtype=np.int64, count=len(items))
+    found = np.fromiter(map(known.get, items, repeat(BAD)), dtype=np.int64, count=len(items))
     for place in np.flatnonzero(found == BAD).tolist():
         left_out.add(path, int(lines[place]), f"{items[place]!r}, wanted: {wanted}")
     return found

@@ -6,7 +6,6 @@ All tasks arrive at 0, services in the order of their creation. Nodes that are d
 Tasks that the input lists begin on their nodes.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -50,6 +49,8 @@ def read_swarm(address: str) -> Trace:
         NotFound: No Docker Engine is reachable there.
         InvalidSpec: The Docker Engine is not a manager of a swarm.
     """
+    import asyncio  # Slow, and the detection of any format loads this module.
+
     # The caller may have an event loop, as notebooks do.
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(asyncio.run, _read_trace(address)).result()

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, Gap, RecordingEnd
 from swarmlab.control_plane.recording.history import HistoryStep, RecordedHistory, SlotPosition, slot_position
-from swarmlab.edges.disk.recording import frames_of
 from swarmlab.formats.kubernetes.pod_terms import pinned_rules
 from swarmlab.formats.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_kubernetes
@@ -60,6 +59,8 @@ def read_recording(path: Path) -> Trace:
     Raises:
         InvalidSpec: The file is not a recording, or is damaged.
     """
+    from swarmlab.edges.disk.recording import frames_of  # Slow, and the detection of any format loads this module.
+
     try:
         last: AnyFrame | None = None
         missed = 0
