@@ -165,5 +165,5 @@ def test_only_tasks_that_have_a_node_at_the_start_are_initial(elapsed, initial):
     cluster = SimpleNamespace(events=SimpleNamespace(start=0, now=0), elapsed=elapsed, view=view)
     recorder = reason_recorder.ReasonRecorder(cluster, warmup=0)
     created = SimpleNamespace(kind=reason_recorder._CREATED, object=task)
-    recorder.on_commit(SimpleNamespace(changes=[created], view=view))
+    recorder.on_commit(SimpleNamespace(is_routine=False, changes=[created], view=view))
     assert recorder.finish(RunResult(run=None, metrics={}, log_sha256="")).reasons.initial == initial
